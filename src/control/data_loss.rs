@@ -1,9 +1,10 @@
-//! Detects a lost or rolled-back disk.
+//! Detects a lost or rolled-back disk, and gossips which data the members lack.
 //!
 //! The node has lost data (`node::repair::rebuild`) if a peer or its own state file knows an incarnation of which its
 //! commit log and LSM tree have no record.
 
 use super::Control;
+use crate::membership::losses;
 use crate::node::Node;
 use crate::peer::FrameKind;
 use crate::protocol::seat::Input;
@@ -52,6 +53,23 @@ impl Control {
             let [actor, last] = [actor, last].map(u64::from_le_bytes);
             detect_data_loss(&self.node, Actor(actor), Hlc(last));
         }
+    }
+
+    /// Gossips a new loss, unless every member is an owner. No hint exists then, so the rebuild finds all copies.
+    pub(super) fn announce_loss(&mut self) {
+        if !self.node.rebuild_state.take_unannounced() {
+            return;
+        }
+        let (routing, members) = (self.node.shared_routing(), self.gossip.state().members());
+        if !routing.knows_members || members.present().count() > usize::from(routing.n) {
+            self.set_fact(losses::loss_fact(self.node.id));
+        }
+    }
+
+    /// Shows the workers which data the members lack.
+    pub(super) fn learn_missing_data(&self) {
+        let state = self.gossip.state();
+        *self.node.rebuild_state.unsettled.lock() = losses::unsettled(state);
     }
 
     /// Tells the seat state machine which partitions lack data on this node.

@@ -105,6 +105,9 @@ impl Control {
             }
         }
         let facts = !changed.is_empty();
+        if members || facts {
+            self.learn_missing_data();
+        }
         if facts {
             self.learn(changed);
         }

@@ -222,6 +222,7 @@ impl Control {
         };
         control.gossiped(effects);
         control.load_facts(begins);
+        control.learn_missing_data();
         control.check_warming();
         control.members_changed();
         control.reports_changed();
@@ -334,6 +335,7 @@ impl Control {
             self.check_time();
         }
         self.time.pace_hybrid_time(&self.links);
+        self.announce_loss();
         self.facts_ticked();
         self.poll_catch_up();
         self.seats_ticked();

@@ -23,8 +23,8 @@ use crate::types::{Hlc, NodeId};
 pub const MAX_POLICIES: usize = Namespace::Policies.spec().limit;
 
 /// The facts per member: its progress, whether it is drained, read-only or impaired, its least W,
-/// the owners that lag behind it, and three staged changes.
-const MEMBER_FACTS: usize = 9;
+/// the owners that lag behind it, its loss of data, and three staged changes.
+const MEMBER_FACTS: usize = 10;
 
 /// The maximum number of facts, including deleted ones. It must cover every kind: if peers dropped
 /// a node's progress fact, a layout change would wait for it forever.

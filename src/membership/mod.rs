@@ -32,6 +32,7 @@ mod health;
 pub mod lag;
 mod lifecycle;
 pub mod link;
+pub mod losses;
 mod member;
 mod message;
 mod namespace;

@@ -3,7 +3,8 @@
 //! The coordinator first runs a *catch-up* on all reachable nodes, in three rounds: survey, check and sync. Each seat
 //! then has every write that was acknowledged before, as long as fewer than W nodes are unreachable. Such a write is on
 //! a reachable node: in a hint, which the survey waits for, or on an owner, from which the sync fetches it. Beside an
-//! unreachable node, one that rebuilds its data counts as missing too. A mirror needs only the catch-up.
+//! unreachable node, one that has lost data counts as missing too, until that is settled (`membership::losses`). A
+//! second survey then finds the losses during the catch-up. A mirror needs only the catch-up.
 //!
 //! Four more rounds follow: pause, check, freeze and resume. So every node freezes its partitions while no node starts
 //! a write or decides a transaction. `docs/internals/backups.md` has the argument.
@@ -52,8 +53,8 @@ pub enum Answer {
     /// The partitions of which the node is the seat.
     Surveyed {
         seats: Vec<PartitionId>,
-        /// The node has lost data, and has not got all of it back.
-        is_rebuilding: bool,
+        /// The members that the node knows to be rebuilding, or to have an unsettled loss.
+        losses: Vec<String>,
     },
     /// The node has paused. It lists the partitions of which it is the seat, and the decided transactions that all
     /// nodes must resolve before they freeze.
@@ -144,7 +145,7 @@ wire_enum!(Answer {
     2 => Paused { seats, decided },
     3 => Frozen { flushes },
     4 => Page { frame, has_more },
-    5 => Surveyed { seats, is_rebuilding },
+    5 => Surveyed { seats, losses },
 });
 wire_struct!(Position {
     partition,
@@ -185,32 +186,26 @@ pub fn seats_in<N: Copy>(
     }
 }
 
-/// Checks the answers of the nodes `up` to the survey. Fails if each of a write's `w` copies may be lost or on a node
-/// that is `down`. With no node down, every copy that still exists can be fetched.
-pub fn after_survey(
-    up: &[String],
-    answers: &[Answer],
-    down: &[String],
-    w: u8,
-) -> Result<(), String> {
-    let rebuilds = |it: &Answer| {
-        matches!(
-            it,
-            Answer::Surveyed {
-                is_rebuilding: true,
-                ..
+/// Checks the answers to a survey. Fails if each of a write's `w` copies may be lost or on a node that is `down`. With
+/// no node down, every copy that still exists can be fetched.
+pub fn after_survey(answers: &[Answer], down: &[String], w: u8) -> Result<(), String> {
+    let mut lost: Vec<&str> = Vec::new();
+    for answer in answers {
+        if let Answer::Surveyed { losses, .. } = answer {
+            for name in losses {
+                if !lost.contains(&name.as_str()) && !down.contains(name) {
+                    lost.push(name);
+                }
             }
-        )
-    };
-    let rebuilding = up.iter().zip(answers).filter(|it| rebuilds(it.1));
-    let rebuilding: Vec<&str> = rebuilding.map(|it| it.0.as_str()).collect();
-    if down.is_empty() || rebuilding.is_empty() || down.len() + rebuilding.len() < usize::from(w) {
+        }
+    }
+    if down.is_empty() || lost.is_empty() || down.len() + lost.len() < usize::from(w) {
         return Ok(());
     }
     Err(format!(
-        "too many nodes are unreachable or rebuilding: {} (unreachable), {} (rebuilding)",
+        "too many nodes are unreachable or have lost data: {} (unreachable), {} (lost data)",
         down.join(", "),
-        rebuilding.join(", ")
+        lost.join(", ")
     ))
 }
 
@@ -254,21 +249,21 @@ mod tests {
     }
 
     #[test]
-    fn a_rebuilding_node_counts_against_w_beside_an_unreachable_one() {
-        let (up, down) = (["a", "b"].map(String::from), ["c".to_owned()]);
-        let check = |rebuilding: [bool; 2], down: &[String], w| {
-            let answers = rebuilding.map(|is_rebuilding| Answer::Surveyed {
+    fn a_node_that_has_lost_data_counts_once_against_w_beside_an_unreachable_one() {
+        let names = |text: &str| Vec::from_iter(text.chars().map(String::from));
+        let check = |reported: [&str; 2], down: &str, w| {
+            let answers = reported.map(|it| Answer::Surveyed {
                 seats: Vec::new(),
-                is_rebuilding,
+                losses: names(it),
             });
-            after_survey(&up, &answers, down, w)
+            after_survey(&answers, &names(down), w)
         };
-        let reason = check([false, true], &down, 2).unwrap_err();
-        assert!(reason.ends_with(": c (unreachable), b (rebuilding)"));
-        assert!(check([false, false], &down, 2).is_ok());
-        assert!(check([false, true], &down, 3).is_ok());
-        assert!(check([true, true], &down, 3).is_err());
-        assert!(check([true, true], &[], 2).is_ok());
+        let reason = check(["", "b"], "c", 2).unwrap_err();
+        assert!(reason.ends_with(": c (unreachable), b (lost data)"));
+        assert!(check(["", "c"], "c", 2).is_ok());
+        assert!(check(["b", "b"], "c", 3).is_ok());
+        assert!(check(["a", "b"], "c", 3).is_err());
+        assert!(check(["a", "b"], "", 2).is_ok());
     }
 
     #[test]

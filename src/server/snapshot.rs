@@ -12,10 +12,12 @@ use crate::engine::replication::routing_table::{NodeIndex, NodeInfo};
 use crate::env::clock::sleep;
 use crate::env::{rng, task};
 use crate::membership::Capability;
+use crate::membership::losses::Loss;
 use crate::node::backup::{
     CATCH_UP_TIMEOUT, ClusterAsk, Cursor, NO_INSTANT, NO_SNAPSHOT, NOT_CAUGHT_UP, SILENT_MS,
     SLOW_SYNC, SnapshotSteps,
 };
+use crate::node::control::settings::StampedUpdate;
 use crate::protocol::snapshot::{Answer, Step, after_freeze, after_pause, after_survey, seats_in};
 use crate::replication::rpc;
 use crate::resp::Value;
@@ -116,10 +118,13 @@ impl Round {
     async fn catch_up(&self, spreads: bool, end: Instant) -> Result<Vec<NodeIndex>, String> {
         let (node, up) = (&self.worker.node, self.ids(&self.nodes)?);
         let down: Vec<String> = unreachable(&self.worker).iter().map(name).collect();
-        let survey = Step::Survey { up: up.clone() };
-        let answers = self.ask(survey, SURVEY_TIMEOUT).await?;
-        let names: Vec<String> = self.nodes.iter().map(|at| self.name_of(*at)).collect();
-        after_survey(&names, &answers, &down, node.routing().w)?;
+        let losses = node.rebuild_state.unsettled.lock().clone();
+        let survey = async || {
+            let step = Step::Survey { up: up.clone() };
+            let answers = self.ask(step, SURVEY_TIMEOUT).await?;
+            after_survey(&answers, &down, node.routing().w).map(|()| answers)
+        };
+        let answers = survey().await?;
         let found = seats_in(&self.nodes, &answers, node.keyspace.partition_count())?;
         let seats = self.ids(&found)?;
         // A coordinator that is no owner can have the only copy of a key in its missed list.
@@ -128,7 +133,24 @@ impl Round {
         };
         self.ask(check, SURVEY_TIMEOUT).await?;
         let left = end.saturating_duration_since(node.clock.now());
-        self.ask(Step::Sync { seats, up, spreads }, left).await?;
+        let sync = Step::Sync {
+            seats,
+            up: up.clone(),
+            // A loss is settled only once each write has several copies again.
+            spreads: spreads || down.is_empty() && !losses.is_empty(),
+        };
+        self.ask(sync, left).await?;
+        if down.is_empty() {
+            let settle = |loss: Loss| {
+                let ((name, value), hlc) = (loss.settlement, loss.hlc);
+                StampedUpdate { name, value, hlc }
+            };
+            let settlements = losses.into_iter().map(settle);
+            node.facts.enqueue_stamped(settlements.collect());
+        } else {
+            // A node may have lost a write before its seat has fetched that.
+            survey().await?;
+        }
         Ok(found)
     }
 

@@ -4,6 +4,7 @@ use dynamo::testing::sim::{Cluster, script, script_in_memory, with_one_partition
 
 const SNAPSHOT: &str = "RING BACKUP SNAPSHOT";
 const CATCH_UP: &str = "RING BACKUP CATCHUP";
+const LOSS: &str = "unreachable or have lost data";
 
 #[test]
 #[ignore = "CI: a few seconds"]
@@ -244,10 +245,81 @@ fn a_catch_up_fails_while_one_node_rebuilds_and_another_is_down() {
         cluster.wait_ms(20_000).await;
         for request in [CATCH_UP, SNAPSHOT] {
             let reply = cluster.ask(2, request).await;
-            assert!(reply.contains("unreachable or rebuilding"), "{reply}");
+            assert!(reply.contains(LOSS), "{reply}");
         }
         cluster.start(0);
         cluster.wait_ms(30_000).await;
         assert_eq!(cluster.ask(2, CATCH_UP).await, "OK");
     });
+}
+
+/// Regression: the loss no longer counted once the owner was rebuilt or declared lost, although neither reads hints.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_loss_counts_beside_an_unreachable_fallback_until_all_members_have_caught_up() {
+    for is_rebuilt in [true, false] {
+        with_one_partition(|| {
+            script(4, move |cluster| async move {
+                let owners = cluster.owners("k");
+                let (writer, other) = (owners[0], owners[1]);
+                let fallback = (0..4).find(|it| !owners.contains(it)).unwrap();
+                cluster.part(&[writer, fallback]);
+                cluster.wait_ms(5_000).await;
+                assert_eq!(cluster.ask(writer, "SET k acknowledged").await, "OK");
+                cluster.kill(writer);
+                cluster.kill(fallback);
+                cluster.heal();
+                if is_rebuilt {
+                    cluster.wipe(writer);
+                    cluster.start(writer);
+                } else {
+                    let lost = format!("RING LOST n{writer} ANYWAY");
+                    assert!(!cluster.ask(other, &lost).await.starts_with('-'));
+                }
+                cluster.wait_ms(10_000).await;
+                let reply = cluster.ask(other, SNAPSHOT).await;
+                assert!(reply.contains(LOSS), "{reply}");
+
+                cluster.start(fallback);
+                cluster.wait_ms(10_000).await;
+                let back_up = async || {
+                    let replies = cluster
+                        .ask_all(other, &[SNAPSHOT, "RING BACKUP PAGE"])
+                        .await;
+                    assert!(replies[1].contains("acknowledged"), "{replies:?}");
+                };
+                back_up().await;
+                cluster.kill(fallback);
+                cluster.wait_ms(2_000).await;
+                back_up().await;
+            });
+        });
+    }
+}
+
+/// Regression: only the first round asked for losses.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_catch_up_fails_if_a_node_is_wiped_during_it_and_another_is_down() {
+    let reply = with_one_partition(|| {
+        script(4, |cluster| async move {
+            let owners = cluster.owners("k");
+            let fallback = (0..4).find(|it| !owners.contains(it)).unwrap();
+            cluster.kill(owners[2]);
+            // Each round waits for the fallback, so the wiped node is back for the next.
+            for delay_ms in [100, 200, 300] {
+                cluster.slow(owners[0], fallback, delay_ms);
+                cluster.wait_ms(3_000).await;
+            }
+            let wipe = async {
+                // The node has answered the survey and the check by then.
+                cluster.wait_ms(350).await;
+                cluster.kill(owners[1]);
+                cluster.wipe(owners[1]);
+                cluster.start(owners[1]);
+            };
+            tokio::join!(cluster.ask(owners[0], CATCH_UP), wipe).0
+        })
+    });
+    assert!(reply.contains(LOSS), "{reply}");
 }

@@ -12,7 +12,7 @@
 //!
 //! | Step | This node |
 //! |---|---|
-//! | `Survey` | Fails if it holds a hint for a node that takes part. Reports its seats, and a rebuild |
+//! | `Survey` | Fails if it holds a hint for a node that takes part. Reports its seats, and the losses of data |
 //! | `Sync` | Syncs the partitions whose seat it is with their other owners (`repair/catch_up.rs`) |
 //! | `Pause` | Holds back writes and decisions. Reports its seats, and the decisions in their ledgers |
 //! | `Check` | Fails if it holds a hint or a missed key for a seat, even one that it considers down |
@@ -217,11 +217,8 @@ impl<'n> SnapshotSteps<'n> {
             Step::Survey { up } => self.check_hints(&up).map(|()| {
                 let seats = authoritative_seats(self.node).into_iter();
                 let seats = seats.map(|(id, _)| id).collect();
-                let lacking = self.node.rebuild_state.lacking(&self.node.routing());
-                Answer::Surveyed {
-                    seats,
-                    is_rebuilding: !lacking.is_empty(),
-                }
+                let losses = self.members_with_losses();
+                Answer::Surveyed { seats, losses }
             }),
             Step::Sync { seats, up, spreads } => {
                 let all = self.node.keyspace.partition_ids().zip(seats);
@@ -279,6 +276,16 @@ impl<'n> SnapshotSteps<'n> {
             return Err("a seat has moved".to_owned());
         }
         Ok(seats.iter().map(|(id, _)| *id).collect())
+    }
+
+    /// The members with an unsettled loss, and this node while it rebuilds.
+    fn members_with_losses(self) -> Vec<String> {
+        let (state, routing) = (&self.node.rebuild_state, self.node.routing());
+        let is_rebuilding = !state.lacking(&routing).is_empty();
+        let me = routing.node(NodeIndex::ME).filter(|_| is_rebuilding);
+        let unsettled = state.unsettled.lock();
+        let names = unsettled.iter().map(|it| &it.member);
+        names.chain(me.map(|it| &it.name)).cloned().collect()
     }
 
     /// Fails if this node holds a hint for one of these, because that may be an acknowledged write which no owner has.

@@ -27,6 +27,7 @@ use parking_lot::Mutex;
 use crate::engine::replication::routing_table::{NodeIndex, NodeInfo, Route, RoutingTable};
 use crate::engine::storage::loss_marker::{FILE, TEXT, is_marked};
 use crate::env::files;
+use crate::membership::losses::Loss;
 use crate::types::injected::{Bug, inject, is_injected};
 use crate::types::{NodeId, PartitionId};
 
@@ -76,6 +77,10 @@ pub struct RebuildState {
     noticed: AtomicBool,
     /// The node may have lost seat promises with its data, and has not renewed them yet.
     lacks_promises: AtomicBool,
+    /// The control task has yet to gossip the loss.
+    is_unannounced: AtomicBool,
+    /// The losses of all members that gossip shows as unsettled.
+    pub unsettled: Mutex<Vec<Loss>>,
 }
 
 impl RebuildState {
@@ -90,6 +95,8 @@ impl RebuildState {
             changes: AtomicU64::new(0),
             noticed: AtomicBool::new(marked),
             lacks_promises: AtomicBool::new(marked),
+            is_unannounced: AtomicBool::new(marked),
+            unsettled: Mutex::default(),
         }
     }
 
@@ -101,6 +108,7 @@ impl RebuildState {
         *lost = Some(Lost::default());
         self.is_partial.store(true, Ordering::Release);
         self.lacks_promises.store(true, Ordering::Release);
+        self.is_unannounced.store(true, Ordering::Release);
         self.changes.fetch_add(1, Ordering::Release);
         if let Some(file) = &self.file {
             files::replace(file, TEXT.as_bytes())?;
@@ -112,6 +120,11 @@ impl RebuildState {
     /// Whether this incarnation already knows about a loss, so that another report of an earlier loss can be ignored.
     pub fn is_noticed(&self) -> bool {
         self.noticed.load(Ordering::Acquire)
+    }
+
+    /// Returns true once after each loss.
+    pub fn take_unannounced(&self) -> bool {
+        self.is_unannounced.swap(false, Ordering::AcqRel)
     }
 
     /// Whether any partition lacks data.
