@@ -5,7 +5,9 @@
 
 use super::Control;
 use crate::membership::losses;
+use crate::membership::staged::{loading, loading_fact};
 use crate::node::Node;
+use crate::node::clients::missing_data::MissingData;
 use crate::peer::FrameKind;
 use crate::protocol::seat::Input;
 use crate::types::{Actor, Hlc, NodeId};
@@ -66,10 +68,24 @@ impl Control {
         }
     }
 
+    /// Gossips whether the cluster waits for the import of Redis's files beside this node. Only the cluster's first
+    /// node `may_begin` that wait, because a stray file on a new member must not stop a cluster that has data.
+    pub(super) fn announce_import(&mut self, may_begin: bool) {
+        let (me, state) = (self.node.id, self.gossip.state());
+        let is_announced = loading(state.facts()).any(|(id, _)| id == me);
+        if (may_begin || is_announced) && MissingData(&self.node).awaits_import() != is_announced {
+            let name = state.members().get(me).map(|it| it.name.as_str());
+            self.set_fact(loading_fact(me, name.filter(|_| !is_announced)));
+        }
+    }
+
     /// Shows the workers which data the members lack.
     pub(super) fn learn_missing_data(&self) {
         let state = self.gossip.state();
         *self.node.rebuild_state.unsettled.lock() = losses::unsettled(state);
+        let mut waiting = loading(state.facts());
+        let peer = waiting.find(|(id, _)| *id != self.node.id && !self.is_removed(*id));
+        MissingData(&self.node).follow_peer(peer.map(|(_, name)| name));
     }
 
     /// Tells the seat state machine which partitions lack data on this node.

@@ -161,7 +161,7 @@ impl Control {
             mut me,
             lifecycle,
         } = joined;
-        let begins = memory.begins();
+        let (begins, is_first) = (memory.begins(), memory.is_first());
         let actor = {
             let actors = node.keyspace.actors.lock();
             actors.actor(node.keyspace.actor())
@@ -222,6 +222,7 @@ impl Control {
         };
         control.gossiped(effects);
         control.load_facts(begins);
+        control.announce_import(is_first);
         control.learn_missing_data();
         control.check_warming();
         control.members_changed();
@@ -361,6 +362,7 @@ impl Control {
         self.check_referral();
         self.check_read_only();
         self.announce_least_w();
+        self.announce_import(false);
         self.check_warming();
         self.check_health();
         self.check_lagging();

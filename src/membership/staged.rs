@@ -9,6 +9,7 @@
 //!   drained/<node>          warms | 1 | stop
 //!   refuses/<node>          1
 //!   least-w/<node>          number
+//!   loading/<node>          its name
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +25,8 @@ const PLACEMENT: &[u8] = b"staged/placement";
 pub const DRAINED_PREFIX: &[u8] = b"drained/";
 /// The name prefix of the facts that mark read-only members.
 pub const REFUSES_PREFIX: &[u8] = b"refuses/";
+/// The name prefix of the fact that a cluster's first node waits for an import.
+pub const LOADING_PREFIX: &[u8] = b"loading/";
 
 /// One staged change of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -168,6 +171,17 @@ pub fn least_ws(facts: &Facts) -> BTreeMap<NodeId, u8> {
     about(facts, b"least-w/")
         .map(|(of, value)| (of, parsed(value).unwrap_or(1)))
         .cold_collect()
+}
+
+/// The fact that the member with this `name` waits for the import of Redis's files. `None` clears it.
+pub fn loading_fact(of: NodeId, name: Option<&str>) -> (Bytes, Bytes) {
+    let value = name.unwrap_or_default().to_owned();
+    (format!("loading/{of}").into(), value.into())
+}
+
+/// The members that wait for an import, with their names. A new node learns those before it knows the members.
+pub fn loading(facts: &Facts) -> impl Iterator<Item = (NodeId, &Bytes)> {
+    about(facts, LOADING_PREFIX)
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Keeps a node from passing its store off as data that is elsewhere. An empty store would grant every lock.
 //!
 //! - The node has first started beside Redis's files, which are not imported yet (`status/redis_files.rs`).
+//! - The cluster's first node has done so, and gossips that.
 //! - The node is *displaced*: it is a cluster of its own, but another cluster has a member at its address. So it is
 //!   most likely that member, with an empty disk and no seeds. A file keeps this verdict, because the other members
 //!   may be down at the next start.
@@ -11,6 +12,9 @@ use std::sync::OnceLock;
 use std::sync::atomic::AtomicU8;
 use std::sync::atomic::Ordering::{Acquire, Release};
 
+use bytes::Bytes;
+use parking_lot::Mutex;
+
 use crate::env::files;
 use crate::node::Node;
 use crate::types::ClusterId;
@@ -20,12 +24,15 @@ const DISPLACED_FILE: &str = "displaced";
 
 const IMPORT: u8 = 1;
 const DISPLACED: u8 = 2;
+const PEER_IMPORT: u8 = 4;
 
 #[derive(Debug, Default)]
 pub struct MissingDataState {
-    /// [`IMPORT`] and [`DISPLACED`]. With neither, a request reads nothing else.
+    /// [`IMPORT`], [`DISPLACED`] and [`PEER_IMPORT`]. With none, a request reads nothing else.
     reasons: AtomicU8,
     displaced: OnceLock<String>,
+    /// The name of the peer whose files the cluster waits for.
+    waiting_peer: Mutex<Option<Bytes>>,
 }
 
 /// Why a node refuses requests for data, with the remedy.
@@ -100,15 +107,42 @@ impl<'a> MissingData<'a> {
         self.state().reasons.load(Acquire) != 0
     }
 
+    /// Notes the name of the peer that waits for an import, or that none does.
+    pub fn follow_peer(self, name: Option<&Bytes>) {
+        let state = self.state();
+        *state.waiting_peer.lock() = name.cloned();
+        if name.is_some() {
+            state.reasons.fetch_or(PEER_IMPORT, Release);
+        } else {
+            state.reasons.fetch_and(!PEER_IMPORT, Release);
+        }
+    }
+
+    /// Whether this node still waits for the import of the files beside it.
+    pub fn awaits_import(self) -> bool {
+        let reasons = &self.state().reasons;
+        let waits = reasons.load(Acquire) & IMPORT != 0 && self.0.stats.redis_files.awaits_import();
+        if !waits {
+            reasons.fetch_and(!IMPORT, Release);
+        }
+        waits
+    }
+
     #[cold]
     pub fn reason(self) -> Option<Missing> {
-        let (state, redis_files) = (self.state(), &self.0.stats.redis_files);
-        if self.is_suspected() && !self.is_displaced() {
-            if redis_files.awaits_import() {
-                return redis_files.advice(self.0.cluster).map(Missing::Import);
-            }
-            state.reasons.fetch_and(!IMPORT, Release);
+        let (node, state) = (self.0, self.state());
+        if let Some(why) = state.displaced.get() {
+            return Some(Missing::Cluster(why.clone()));
         }
-        state.displaced.get().cloned().map(Missing::Cluster)
+        if self.awaits_import() {
+            let advice = node.stats.redis_files.advice(node.cluster);
+            return advice.map(Missing::Import);
+        }
+        let peer = state.waiting_peer.lock().clone()?;
+        Some(Missing::Import(format!(
+            "A file of Redis in the data directory of the node {} is not loaded. To load it, run \
+             `dynamo admin import` on that machine.",
+            String::from_utf8_lossy(&peer)
+        )))
     }
 }

@@ -260,8 +260,9 @@ pub fn split_user_fact(fact: &[u8]) -> Option<(NodeId, &str)> {
     Some((NodeId(u128::from_str_radix(writer, 16).ok()?), name))
 }
 
-/// The facts that a new member begins with: the strong policies, `cluster.documents`, the fence, a number of databases
-/// above the default, and the default user, without whose rules it would ask no client or peer for a login.
+/// The facts that a new member begins with: the strong policies, `cluster.documents`, the fence, a wait for an import,
+/// a number of databases above the default, and the default user, without whose rules it would ask no client or peer
+/// for a login.
 pub fn joining_facts(
     facts: &membership::Facts,
 ) -> impl Iterator<Item = (&Bytes, &membership::Fact)> {
@@ -269,6 +270,7 @@ pub fn joining_facts(
     let is_needed = move |name: &Bytes| {
         *name == DOCUMENTS
             || *name == FENCE_FACT
+            || name.starts_with(membership::staged::LOADING_PREFIX)
             || (has_many && *name == DATABASES)
             || split_user_fact(name).is_some_and(|(_, user)| user == DEFAULT)
     };

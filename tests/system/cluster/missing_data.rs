@@ -109,6 +109,33 @@ fn a_file_that_is_removed_or_comes_later_stops_no_client() {
     assert!(has_key(&mut launch.start().connect()));
 }
 
+/// Regression: the other nodes served the empty store.
+#[test]
+fn the_peers_of_a_founder_wait_for_its_file_and_ignore_that_of_a_later_node() {
+    let directory = tempfile::tempdir().unwrap();
+    let node =
+        |name: &str| Launch::memory(&directory.path().join(name)).set("cluster.partitions=4");
+    let first = node("first");
+    let file = first.data.join("dump.rdb");
+    write(&file, SNAPSHOT);
+    let _founder = first.start();
+    let second = seeded(node("second"), &first).start();
+    let mut wire = second.connect();
+    assert!(fails(&mut wire, "SET lock me NX", "LOADING"));
+    says(second.port, &["import", file.to_str().unwrap()], 0);
+    until("the peer serves the data", || has_key(&mut wire));
+
+    let third = seeded(node("third"), &first);
+    write(&third.data.join("dump.rdb"), SNAPSHOT);
+    let third = third.start();
+    until("the later node has joined", || {
+        let info = wire.ask("INFO").unwrap().bytes().unwrap();
+        String::from_utf8(info).unwrap().contains("n_effective:3")
+    });
+    assert!(fails(&mut third.connect(), "GET k", "LOADING"));
+    until("the peer still serves", || has_key(&mut wire));
+}
+
 /// Three nodes as in the README. The first loses its disk, and starts with the same command.
 fn empty_the_founder(settings: &[&str], first_command: &str, has_flag: bool) {
     let directory = tempfile::tempdir().unwrap();
