@@ -253,6 +253,14 @@ impl Acceptor {
                 Some(cluster) if local.secrets.is_open() && !caller.names_cluster => {
                     of_other_cluster(identity.node, cluster, class, worker)
                 }
+                // A new founder's password may be outdated. Every other call still counts as a wrong guess.
+                Some(cluster)
+                    if local.secrets.is_new()
+                        && !caller.names_cluster
+                        && dials_member(class, worker) =>
+                {
+                    HandshakeRefusal::Displaced(cluster)
+                }
                 _ => HandshakeRefusal::WrongSecret,
             });
         };
@@ -341,11 +349,16 @@ fn check_release(too_old: &[(NodeId, Actor)], peer: &Identity) -> Result<(), Han
 }
 
 fn of_other_cluster(node: NodeId, cluster: ClusterId, class: u8, worker: u16) -> HandshakeRefusal {
-    if (class, worker) == (Class::Control.byte(), MEMBER) {
+    if dials_member(class, worker) {
         HandshakeRefusal::Displaced(cluster)
     } else {
         HandshakeRefusal::OtherCluster { node, cluster }
     }
+}
+
+/// Whether the caller takes this node for a member of its own cluster.
+fn dials_member(class: u8, worker: u16) -> bool {
+    (class, worker) == (Class::Control.byte(), MEMBER)
 }
 
 /// Decides whether `local` may connect with `peer`, and returns the connection's cluster.

@@ -99,6 +99,8 @@ pub struct Secrets {
     keys: Vec<Key>,
     /// A dialer tries its other keys if the first is refused.
     retries: bool,
+    /// The node has just founded its cluster, so its password may be outdated.
+    is_new: bool,
     /// The node's certificate and CA. `None`: `peer.tls = no`.
     pub(super) tls: Option<LinkTls>,
 }
@@ -110,6 +112,7 @@ impl Secrets {
         Self {
             keys: secrets.map(|it| Key::new(it, Source::Secret)).collect(),
             retries: false,
+            is_new: false,
             tls: None,
         }
     }
@@ -146,6 +149,7 @@ impl Secrets {
         Self {
             keys,
             retries: true,
+            is_new: false,
             tls,
         }
     }
@@ -163,8 +167,19 @@ impl Secrets {
         Self {
             keys: vec![key.clone()],
             retries: false,
+            is_new: false,
             tls: self.tls.clone(),
         }
+    }
+
+    /// Notes that the node has just founded its cluster. That changes nothing beside a `peer.secret`, which no command
+    /// can outdate.
+    pub fn mark_new(&mut self) {
+        self.is_new = self.retries;
+    }
+
+    pub(super) fn is_new(&self) -> bool {
+        self.is_new
     }
 
     /// Whether a caller needs to prove nothing.

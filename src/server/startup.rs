@@ -39,6 +39,10 @@ const AUTHENTICATED_QUEUE: usize = 256;
 /// least every two seconds.
 const LISTENING: Duration = Duration::from_millis(2_500);
 
+/// For this long, a node that has founded a cluster believes a call from an older one that it cannot verify. Any longer
+/// would let a local user without the password stop a single node that has data.
+const NEW_FOUNDER_MS: u64 = 60_000;
+
 /// Why a node cannot join its cluster. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
@@ -141,7 +145,7 @@ pub async fn take_part(
     listener: Option<net::Listener>,
 ) -> std::io::Result<()> {
     let (workers, listens) = (server.workers(), entered.listens);
-    let is_first = entered.joined.memory.is_first();
+    let (is_first, founds) = (entered.joined.memory.is_first(), entered.part.founds);
     let (started, events) = oneshot::channel();
     let (its_node, its_workers) = (Arc::clone(node), workers.clone());
     // The control task has its own thread, so that saving the cluster state to a slow disk blocks nothing else.
@@ -166,7 +170,7 @@ pub async fn take_part(
     if is_first {
         load_users(node, is_first).await?;
     }
-    hear(node, workers, events, listener, listens);
+    hear(node, workers, events, listener, listens, founds);
     task::local("obstacles", watch_obstacles(Arc::clone(node)));
     task::local("seed check", second_cluster::watch_seeds(Arc::clone(node)));
     if listens {
@@ -193,7 +197,7 @@ pub fn part(node: &Arc<Node>, workers: Workers, entered: Entered, listener: Opti
     let Started { control, events } = start(node, &workers, entered.joined);
     let sender = control.events();
     task::local("control", control.run(events));
-    hear(node, workers, sender, listener, false);
+    hear(node, workers, sender, listener, false, false);
 }
 
 /// Creates the control task, and gives each worker its event channel.
@@ -214,6 +218,7 @@ fn hear(
     events: mpsc::Sender<Event>,
     listener: Option<net::Listener>,
     listens: bool,
+    founds: bool,
 ) {
     let Some(listener) = listener else {
         return;
@@ -221,8 +226,14 @@ fn hear(
     let door = Door::new(listener);
     let (proven, peers) = mpsc::channel(AUTHENTICATED_QUEUE);
     let local = {
-        let node = Arc::clone(node);
-        move || local_of(&node)
+        let (node, new_until_ms) = (Arc::clone(node), node.mono_ms() + NEW_FOUNDER_MS);
+        move || {
+            let mut local = local_of(&node);
+            if founds && node.mono_ms() < new_until_ms {
+                local.secrets.mark_new();
+            }
+            local
+        }
     };
     let other_cluster = {
         let node = Arc::clone(node);

@@ -127,6 +127,43 @@ fn a_node_of_another_cluster_is_refused_by_either_side() {
 }
 
 #[test]
+fn only_a_new_founder_without_a_peer_secret_believes_a_member_that_it_cannot_verify() {
+    let other = ClusterId(9);
+    let refusal = |secret: &str, is_new, class| {
+        let mut config = crate::config::Config::default();
+        config.peer.secret = secret.to_owned();
+        let mut secrets = Secrets::of(&config, None, || Some(vec!["outdated".to_owned()]));
+        if is_new {
+            secrets.mark_new();
+        }
+        let member = Local {
+            cluster: Some(other),
+            ..dialing()
+        };
+        let dialer = Dialer::new(member, class, dial::MEMBER, DIALER_NONCE);
+        let founder = Local {
+            secrets,
+            ..accepting()
+        };
+        Acceptor::greeted(&founder, dialer.hello(), ACCEPTOR_NONCE, true).unwrap_err()
+    };
+    assert_eq!(
+        refusal("", true, Class::Control),
+        HandshakeRefusal::Displaced(other)
+    );
+    for (secret, is_new, class) in [
+        ("", false, Class::Control),
+        ("another", true, Class::Control),
+        ("", true, Class::Bulk),
+    ] {
+        assert_eq!(
+            refusal(secret, is_new, class),
+            HandshakeRefusal::WrongSecret
+        );
+    }
+}
+
+#[test]
 fn a_node_without_a_cluster_may_ask_to_join_and_no_more() {
     let outside = |local| Local {
         cluster: None,

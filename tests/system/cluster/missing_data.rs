@@ -146,7 +146,9 @@ fn empty_the_founder(settings: &[&str], first_command: &str, has_flag: bool) {
     };
     let connect = |server: &Server| {
         let mut wire = server.connect();
-        wire.ask("AUTH pw").unwrap();
+        for login in ["AUTH old", "AUTH pw"] {
+            wire.ask(login).unwrap();
+        }
         wire
     };
     let mut first = node("first");
@@ -197,5 +199,6 @@ fn an_emptied_founder_refuses_its_clients() {
 fn an_emptied_founder_notices_a_cluster_with_a_password_or_a_secret() {
     empty_the_founder(&["client.password=pw"], "PING", false);
     empty_the_founder(&[], "CONFIG SET requirepass pw", false);
+    empty_the_founder(&["client.password=old"], "CONFIG SET requirepass pw", false);
     empty_the_founder(&["peer.secret=only-for-this-test"], "PING", false);
 }
