@@ -18,7 +18,7 @@ pub(super) const ARCHIVE: &str = "cluster.tar.xz";
 const ACKNOWLEDGED: &str = "acknowledged.json";
 
 /// Its intents hold effects. Its seats dropped an intent before another owner had the result, so the next seat can lack
-/// that result until a read or a repair brings it.
+/// that result until the backup that the changelog asks for.
 const RELEASE_WITH_EFFECTS: &str = "cbf02725";
 
 /// Enough that the kill finds transactions in every phase.
@@ -71,15 +71,10 @@ fn recover(program: &Path, release: &Path) {
             other => Err(format!("recovered and open intents: {other:?}")),
         },
     );
+    if release.ends_with(RELEASE_WITH_EFFECTS) {
+        ask(&mut connect(0), "RING BACKUP SNAPSHOT");
+    }
     for (client, count) in counts.into_iter().enumerate() {
-        if release.ends_with(RELEASE_WITH_EFFECTS) {
-            let wire = &mut connect(client);
-            ask(wire, "QUORUM R 3");
-            ask(
-                wire,
-                &format!("EXISTS {client}:first {client}:second {client}:list"),
-            );
-        }
         let found = words(transact(&mut connect(client), client).unwrap());
         // The transaction that was in flight may have committed.
         let is_whole = |next: usize| found == vec![next.to_string(); 3];
