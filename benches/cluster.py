@@ -83,7 +83,7 @@ class Cluster:
         return sum(node.cpu_seconds() for node in self.nodes)
 
     def schedule(self, policy):
-        """As if the nodes had been started by chrt (docs/decisions/nodes-on-one-machine.md)."""
+        """As if the nodes had been started by chrt (docs/internals/decisions.md#23-the-scheduling-policy)."""
         for node in self.nodes:
             for thread in os.listdir("/proc/%d/task" % node.process.pid):
                 os.sched_setscheduler(int(thread), policy, os.sched_param(0))
