@@ -22,6 +22,10 @@ pub const NOTED_KEY_MAX: usize = 4096;
 /// A quarter of the range of the queue's 32-bit positions, which keeps them unique.
 const OWNER_BYTES_MAX: u64 = 1 << 30;
 
+/// The largest list, about 16,000 keys, that is stored key by key. Each flush rewrites the lists, so a longer one is
+/// stored as syncs of its partitions, which replace its keys only after a restart.
+pub const STORED_BYTES_MAX: u64 = 1 << 20;
+
 /// The keys and partitions that a coordinator could not deliver, by owner.
 #[derive(Debug)]
 pub struct MissedList {
@@ -121,6 +125,7 @@ impl MissedList {
             Noted {
                 owner: *owner,
                 keys: notes.queue.notes(),
+                bytes: notes.queue.bytes(),
                 partitions: partitions.chain(notes.exchanging).collect(),
             }
         });
@@ -158,6 +163,7 @@ impl MissedList {
 pub struct Noted {
     owner: NodeId,
     keys: QueueSnapshot,
+    bytes: u64,
     partitions: Vec<(PartitionId, u64)>,
 }
 
@@ -171,21 +177,30 @@ impl Noted {
         is_seat.then_some(self.owner)
     }
 
-    /// The log entries that it could be rebuilt from.
+    /// The log entries from which a restart rebuilds it. They cover every note, but name no key of a list that
+    /// exceeds [`STORED_BYTES_MAX`].
     pub fn entries(&self) -> impl Iterator<Item = Entry<'_>> + '_ {
         let owner = self.owner;
-        let keys = self.keys.iter();
+        let mut keys = self.keys.iter();
+        let mut collapsed = BTreeMap::new();
+        if self.bytes > STORED_BYTES_MAX {
+            // Each partition keeps the number of its last key, so only a sync that began after that removes it.
+            collapsed.extend(
+                keys.by_ref()
+                    .map(|(sequence, place, _)| (place.0, sequence)),
+            );
+        }
         let keys = keys.map(move |(sequence, place, key)| Entry::Noted {
             owner,
             sequence,
             place,
             key: Cow::Borrowed(key),
         });
-        let partitions = self.partitions.iter();
+        let partitions = self.partitions.iter().copied().chain(collapsed);
         let partitions = partitions.map(move |(partition, sequence)| Entry::PartitionsNoted {
             owner,
-            sequence: *sequence,
-            partitions: vec![*partition],
+            sequence,
+            partitions: vec![partition],
         });
         keys.chain(partitions)
     }

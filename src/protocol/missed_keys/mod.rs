@@ -41,6 +41,8 @@ use super::hints::Owners;
 use crate::types::{Database, NodeId, PartitionId, Token};
 
 pub use entry::{Entry, decode_entry, encode_entry};
+#[cfg(test)]
+pub use list::STORED_BYTES_MAX;
 pub use list::{MissedList, NOTED_KEY_MAX, Noted};
 #[cfg(test)]
 pub use notes::{BATCH_BYTES, BATCH_KEYS, BATCHES_MAX};

@@ -34,7 +34,7 @@ impl Handoff {
         }
     }
 
-    /// All missed lists, if they have changed since the last call. They may hold a million keys, so they are encoded
+    /// All missed lists, if they have changed since the last call. They may hold a million keys, so they are read
     /// without the lock that writes need.
     pub fn changed_missed(&self) -> Option<Entries> {
         let mut machines = self.0.lock();

@@ -323,3 +323,35 @@ fn replay_accepts_entries_in_any_order() {
         assert_eq!(up, [send(1, C, [5, 8])]);
     }
 }
+
+/// Regression: each flush rewrote up to 64 MiB of keys for each owner that was down.
+#[test]
+fn a_long_list_is_stored_as_syncs_of_its_partitions() {
+    let restarted = |list: &MissedList, later: Vec<Entry<'static>>| {
+        let (noted, mut replay) = (list.noted(), Replay::default());
+        for entry in noted.iter().flat_map(Noted::entries).chain(later) {
+            replay.apply(entry);
+        }
+        let list = replay.finish(MissedLimits::default(), owners());
+        list.by_owner().collect::<Vec<_>>()
+    };
+    let mut list = list();
+    let fitting = STORED_BYTES_MAX / (NOTE_HEAD_BYTES + 2 + INDEX_BYTES);
+    for number in 0..fitting as u16 {
+        note(&mut list, C, number);
+    }
+    note(&mut list, B, 0);
+    assert_eq!(restarted(&list, vec![]), [(B, 1, 0), (C, fitting, 0)]);
+    note(&mut list, C, 60_000);
+    assert_eq!(restarted(&list, vec![]), [(B, 1, 0), (C, 0, 4)]);
+    assert_eq!(list.metrics().keys, fitting + 2, "memory keeps the keys");
+    // The last key is in partition 0. A sync that began before its note does not cover it.
+    for (sequence, left) in [(fitting, 4), (fitting + 2, 3)] {
+        let synced = Entry::PartitionForgotten {
+            owner: C,
+            sequence,
+            partition: PartitionId(0),
+        };
+        assert_eq!(restarted(&list, vec![synced])[1], (C, 0, left));
+    }
+}
