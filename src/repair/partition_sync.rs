@@ -134,6 +134,7 @@ impl RepairDriver {
             self.rebuild_step(&routing);
             self.gc_step(&routing);
             self.horizon_step(&routing);
+            self.report_releases(&routing);
             self.retirement_step(&routing);
             self.activation_step();
             self.compare_step();

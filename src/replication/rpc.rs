@@ -140,6 +140,12 @@ fn serve(
             Some(presence) => Census::reply(&presence, out),
             None => out.error("ERR this node is not ready for a census"),
         },
+        Request::Released((partition, actors)) => {
+            match gc::note_release(node, partition, &actors) {
+                Ok(()) => Released::reply(&(), out),
+                Err(error) => out.error(error),
+            }
+        }
         Request::Hashes(RowList(rows)) => {
             Hashes::reply(&HashList(node.hashes(&rows)), out);
             // The size of the reply goes into the repair statistics.

@@ -7,7 +7,7 @@ use super::scenarios::{NOTICED_MS, key_of};
 
 const LIMIT: u64 = 600_000;
 
-async fn configure(cluster: &Cluster, policy: &str, limits: &[u64]) {
+pub(super) async fn configure(cluster: &Cluster, policy: &str, limits: &[u64]) {
     for (node, limit) in (0..).zip(limits) {
         let command = format!("CONFIG SET maxmemory-policy {policy} maxmemory {limit}");
         assert_eq!(cluster.ask(node, &command).await, "OK");

@@ -31,6 +31,7 @@ mod exact_replies;
 mod flushes;
 mod flushes_in_exec;
 mod forgetting;
+mod former_writers;
 mod gathering;
 mod injected_bugs;
 mod lagging_owners;

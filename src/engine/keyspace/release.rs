@@ -12,14 +12,22 @@
 use crate::engine::keyspace::Keyspace;
 use crate::engine::keyspace::flushdb::reclaim::Emptied;
 use crate::engine::keyspace::partition::Partition;
+use crate::engine::repair::gc::former_writers::FormerWriters;
 use crate::engine::storage::DiskEngine;
 use crate::store::log::LogError;
-use crate::types::{Hlc, PartitionId};
+use crate::types::{ActorIndex, Hlc, PartitionId};
+use crate::version::may_extend;
 
 impl Partition {
     /// Whether the partition may hold any data. One that is not `complete` may have keys that are only on disk.
     pub fn is_used(&self) -> bool {
         !self.complete || self.spaces().any(|(_, space)| !space.table.is_empty())
+    }
+
+    /// Whether each write of this node, the actor `me`, is here or superseded: it has dropped none, or its floor has
+    /// passed them since.
+    pub fn has_own_writes(&self, me: ActorIndex) -> bool {
+        may_extend(false, self.last_dropped, self.floor.get(me))
     }
 
     /// Moves all data into `emptied`, which frees it later without the lock, and drops the floor. `last` is the latest
@@ -65,6 +73,7 @@ impl Keyspace {
         }
         // The commit log can hold a string as a patch of an earlier version. This keeps it from patching a dropped one.
         self.chains.clear();
+        FormerWriters(self).note_release(id, &partition);
         let mut emptied = Emptied::of(self);
         partition.empty(self.clock.last(), disk.is_some(), &mut emptied);
         // Tell tombstone GC that a floor is gone.

@@ -19,8 +19,10 @@
 //!
 //! This node's own entry rises in *periods*: the start of one period is reported when the next begins, by which time
 //! its writes are logged. A tombstone must also be older than the *horizon*, up to which deletes have met all
-//! concurrent writes (`horizon`). The floors of actors that write no more are raised by `retirement`.
+//! concurrent writes (`horizon`). The floors of actors that write no more are raised by `retirement`, and those of
+//! nodes that have dropped their own writes by `former_writers`.
 
+pub mod former_writers;
 pub mod horizon;
 pub mod retirement;
 pub mod tombstones;
@@ -55,6 +57,8 @@ pub struct NodeFloors {
     settled: AtomicU64,
     /// The start of the current period. It becomes `settled` when the next period begins.
     period_start: AtomicU64,
+    /// The time that this node has last given in a census. The owners of a partition may raise its entry so far.
+    announced: AtomicU64,
     /// A new period changes `settled` and `period_start` under this lock, so that they match their limits.
     limits: Mutex<Limits>,
     /// No other node has copies, so the counter increments of all incarnations can be combined.
@@ -79,6 +83,7 @@ pub struct NodeFloors {
     hurries_until_ms: AtomicU64,
     /// The actors that write no more.
     pub retirement: retirement::Retirement,
+    pub releases: former_writers::Releases,
 
     // The horizon, which stops while unreachable members are enough to accept writes.
     /// Take no other lock while holding this one.
@@ -183,9 +188,15 @@ impl NodeFloors {
         self.lost.load(Ordering::Acquire)
     }
 
-    /// Whether this node may have reported a floor that covers its own writes up to `hlc`.
+    /// Whether this node may have reported a time from which a peer's floor covers its own writes up to `hlc`.
     pub fn may_have_reported(&self, hlc: Hlc) -> bool {
-        hlc.0 <= self.settled.load(Ordering::Acquire)
+        let settled = self.settled.load(Ordering::Acquire);
+        hlc.0 <= settled.max(self.announced.load(Ordering::Acquire))
+    }
+
+    /// Records the time that this node is about to give in a census.
+    pub fn announce(&self, clock: Hlc) {
+        self.announced.fetch_max(clock.0, Ordering::AcqRel);
     }
 
     /// Records that a partition has lost its floor. The caller holds its lock.
@@ -195,7 +206,7 @@ impl NodeFloors {
 }
 
 impl Keyspace {
-    /// The floor to report to peers. It includes this node's own logged writes, unless some were dropped.
+    /// The floor to report to peers. It includes this node's own logged writes, if it has them all.
     pub fn known(&self, id: PartitionId) -> Floor {
         let settled = {
             let limits = self.floors.limits.lock();
@@ -204,7 +215,7 @@ impl Keyspace {
         };
         let partition = self.lock(id);
         let mut floor = partition.floor.as_ref().clone();
-        let has_own_writes = partition.last_dropped.is_none() && !self.is_forgetful();
+        let has_own_writes = partition.has_own_writes(self.actor()) && !self.is_forgetful();
         // `settled` is 0 until the first period has ended.
         if has_own_writes && settled > Hlc(0) {
             floor.raise(self.actor(), settled);
@@ -241,7 +252,7 @@ impl Keyspace {
         self.own_floors(moment, ids)
     }
 
-    /// Floors for this node's own writes up to `moment`, in the partitions where it has dropped none. A partition that
+    /// Floors for this node's own writes up to `moment`, in the partitions where it has them all. A partition that
     /// a long script keeps locked is left out, and keeps its earlier floor.
     pub fn own_floors(
         &self,
@@ -253,13 +264,11 @@ impl Keyspace {
         }
         let actor = self.actor();
         let own = |id| Floor::from_iter([(actor, limited(moment.at, &moment.limits, id))]);
-        let has_dropped_none = |id: &PartitionId| {
+        let has_own_writes = |id: &PartitionId| {
             self.lock_unless_stuck(*id)
-                .is_ok_and(|partition| partition.last_dropped.is_none())
+                .is_ok_and(|partition| partition.has_own_writes(actor))
         };
-        ids.filter(has_dropped_none)
-            .map(|id| (id, own(id)))
-            .collect()
+        ids.filter(has_own_writes).map(|id| (id, own(id))).collect()
     }
 
     /// Raises floors, unless one was lost since `lost` was read.

@@ -385,6 +385,12 @@ impl RoutingTable {
         self.capabilities.contains(capability)
     }
 
+    /// Whether every member lets its peers raise its entry in a floor (`gc::former_writers`). A node of the previous
+    /// release would take that for a sign that it has lost writes.
+    pub fn covers_former_writers(&self) -> bool {
+        self.supports(Capability::ReleaseTen)
+    }
+
     /// Whether a member is known to lack a capability. `supports` is also false while a member is still unknown.
     pub fn has_older(&self, capability: Capability) -> bool {
         // A node without a name is in a layout, and its member entry has not arrived yet.

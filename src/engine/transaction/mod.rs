@@ -46,7 +46,7 @@ pub use self::ledger::{LedgerKeys, LedgerSummary};
 pub use self::read_set::ReadSet;
 pub use self::replica::{Replica, Writers};
 pub use self::reservations::ReservedDots;
-pub use self::reservations::{LedgerScan, Reservations};
+pub use self::reservations::{IntentActors, LedgerScan, Reservations};
 pub use self::snapshot::{CopyError, snapshot, versions_of};
 pub use self::sources::{Need, Sources};
 pub use self::string_excerpt::{LackedRanges, StringExcerpt};

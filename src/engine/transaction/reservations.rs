@@ -10,6 +10,7 @@
 //! members have delivered their writes to this node.
 //!
 //! Reservations are not stored. A restarted node is a new actor, and only retirement raises the old actor's floor.
+//! Other nodes raise that of a running actor only in a partition where it has no intent.
 //!
 //! An *intent* holds the writes (*deltas*) of a prepared transaction, in the partition's *ledger*. The *floor* claims
 //! that a node has seen all dots up to some time, so a dot below it that no record has counts as deleted. A write's
@@ -162,6 +163,9 @@ impl Keyspace {
     }
 }
 
+/// The partitions that have intents, each with the actors that have prepared them.
+pub type IntentActors = BTreeSet<(PartitionId, Actor)>;
+
 /// Searches the ledgers of all partitions for dots that exist only in an intent.
 #[derive(Clone, Copy)]
 pub struct LedgerScan<'n> {
@@ -189,17 +193,18 @@ impl<'n> LedgerScan<'n> {
 
     /// The actors that have prepared the intents in this node's ledgers, and so must not retire yet. `None`: a ledger
     /// cannot be read now.
-    pub fn actors_with_intents(self) -> Option<BTreeSet<Actor>> {
+    pub fn actors_with_intents(self) -> Option<IntentActors> {
         let (mut actors, mut is_complete) = (Vec::new(), true);
         for at in self.engine.keyspace.partition_ids() {
             is_complete &= self.with_ledger(at, |ledger, _| {
                 for (field, value) in ledger.entries() {
                     if matches!(field, Field::Intent { .. }) {
-                        actors.push(codec::decode::<Intent>(value).map(|it| it.actor));
+                        actors.push(codec::decode::<Intent>(value).map(|it| (at, it.actor)));
                     } else if matches!(field, Field::Record { .. }) {
                         // A commit record counts as an intent for as long as it has its writes.
                         let record = codec::decode::<CommitRecord>(value);
-                        actors.extend(record.map(|it| it.writes.map(|it| it.actor)).transpose());
+                        let actor = record.map(|it| it.writes.map(|it| (at, it.actor)));
+                        actors.extend(actor.transpose());
                     }
                 }
             });

@@ -26,7 +26,7 @@
 //! *Proof*, by the events that can change a replica:
 //!
 //! 1. It writes. A node has its own writes: it raises its own entry under the partition lock, and
-//!    only while it has dropped no record of the partition.
+//!    only while it has dropped no record of the partition above that entry.
 //! 2. It merges another copy. A version stays unless the other side considers it dead, which by
 //!    induction is correct.
 //! 3. It adopts a peer's floor S. It has synced all differences in a comparison that began after S
@@ -36,8 +36,8 @@
 //! 5. It drops or loses other records. It then has no floor.
 //! 6. It crashes and loses the end of its log. A floor is logged after the writes that it covers,
 //!    so it is lost with them.
-//! 7. It raises the entry of a retired actor. It has then merged every write of that actor that
-//!    any member holds (`retirement.rs`). ∎
+//! 7. It raises the entry of a retired actor, or of one that has dropped its own writes. It has then
+//!    merged every such write that any member holds (`retirement.rs`). ∎
 //!
 //! It follows that:
 //!

@@ -1,4 +1,5 @@
-//! Runs the rounds that retire dead actors (`protocol::gc::retirement`), and raises their floors.
+//! Runs the rounds that retire dead actors (`protocol::gc::retirement`), and raises their floors. Each round also
+//! raises those of former writers (`engine::repair::gc::former_writers`).
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -8,21 +9,24 @@ use std::time::Duration;
 use super::horizon::pairs;
 use super::period_ms;
 use super::replication_barrier::Barrier;
+use crate::engine::Keyspace;
+use crate::engine::repair::gc::former_writers::{FormerWriters, Writer};
 use crate::engine::repair::gc::retirement::Retired;
-use crate::engine::replication::routing_table::RoutingTable;
+use crate::engine::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::engine::sim_hooks::observer;
-use crate::engine::transaction::LedgerScan;
+use crate::engine::transaction::{IntentActors, LedgerScan};
 use crate::env::clock::sleep;
 use crate::env::task;
 use crate::node::repair::census::census_answer;
 use crate::node::status::jobs::Job;
 use crate::protocol::gc::Floors;
-use crate::protocol::gc::retirement::{Census, Next, Pair, Progress, Round};
+use crate::protocol::gc::retirement::{Census, Next, Pair, Presence, Progress, Round};
 use crate::protocol::seat::Partitions;
+use crate::repair::anti_entropy::others;
 use crate::repair::partition_sync::RepairDriver;
 use crate::replication::rpc;
-use crate::types::ActorIndex;
 use crate::types::injected::{Bug, inject, is_injected};
+use crate::types::{ActorIndex, Hlc, NodeId};
 use crate::version::Floor;
 
 /// The interval between checks whether a pass is over.
@@ -35,6 +39,39 @@ struct Inputs {
     layout: u64,
     floor_losses: u64,
     floor_entries: usize,
+    /// The last drop of this node's own writes that its floor has not passed, in the partitions that it owns.
+    dropped: Option<Hlc>,
+    /// The releases that peers have reported.
+    releases: u64,
+}
+
+impl Inputs {
+    fn of(keyspace: &Keyspace, routing: &RoutingTable) -> Self {
+        let mut inputs = Self {
+            actors: keyspace.actors_met(),
+            layout: routing.layout,
+            floor_losses: keyspace.floors.lost(),
+            releases: keyspace.floors.releases.received(),
+            ..Self::default()
+        };
+        for id in keyspace.partition_ids() {
+            if let Ok(partition) = keyspace.lock_unless_busy(id) {
+                inputs.floor_entries += partition.floor.len();
+                if routing.route(id).mine && !partition.has_own_writes(keyspace.actor()) {
+                    inputs.dropped = inputs.dropped.max(partition.last_dropped);
+                }
+            }
+        }
+        inputs
+    }
+}
+
+/// The result of a successful round.
+struct Proof {
+    retired: Floor,
+    first: Census,
+    /// This node's intents before the last pass.
+    intents: IntentActors,
 }
 
 /// The state of the retirement driver.
@@ -66,8 +103,9 @@ impl Rounds {
 }
 
 impl RepairDriver {
-    /// Starts a round if an actor may have died, if a record waits for the floor of a dead one, or if this node has
-    /// abandoned reservations. A round brings it every write that another seat has merged from their intents.
+    /// Starts a round if an actor may have died, if a record waits for the floor of a dead one, or if a partition has
+    /// a former writer. So do abandoned reservations: a round brings every write that another seat has merged from
+    /// their intents.
     pub(in crate::repair) fn retirement_step(self: &Rc<Self>, routing: &Arc<RoutingTable>) {
         let (node, rounds) = (&self.worker.node, &self.gc.rounds);
         let (keyspace, now) = (&node.keyspace, node.mono_ms());
@@ -81,15 +119,7 @@ impl RepairDriver {
             return;
         }
         rounds.next_ms.set(now + period_ms(&node.config.load()));
-        let floors = keyspace
-            .partition_ids()
-            .filter_map(|id| Some(keyspace.lock_unless_busy(id).ok()?.floor.len()));
-        let inputs = Inputs {
-            actors: keyspace.actors_met(),
-            layout: routing.layout,
-            floor_losses: keyspace.floors.lost(),
-            floor_entries: floors.sum(),
-        };
+        let inputs = Inputs::of(keyspace, routing);
         let is_dead = |actor| !rounds.living.borrow().contains(&actor);
         let is_awaited = keyspace
             .floors
@@ -99,7 +129,9 @@ impl RepairDriver {
             .iter()
             .any(|(actor, _)| is_dead(actor));
         let members = routing.nodes.iter().filter(|known| !known.gone).count();
-        let is_done = inputs.actors <= members || inputs == rounds.done_for.get() && !is_awaited;
+        let is_unneeded =
+            inputs.actors <= members && inputs.dropped.is_none() && inputs.releases == 0;
+        let is_done = is_unneeded || inputs == rounds.done_for.get() && !is_awaited;
         let abandoned = LedgerScan::of(node.engine()).abandoned_reservations();
         if is_done && abandoned.is_empty() {
             return;
@@ -117,19 +149,56 @@ impl RepairDriver {
             .replace(Some(Round::new(actors, pairs(routing))));
         let (this, routing) = (Rc::clone(self), Arc::clone(routing));
         task::local("retirement", async move {
-            if let Some(actors) = this.run_round(&routing).await {
+            if let Some(proof) = this.run_round(&routing).await {
                 this.worker.node.keyspace.end_reservations(&abandoned);
-                this.retire(Retired {
-                    actors: Arc::new(actors),
+                let (floors, is_complete) = this.cover_writers(&routing, &proof).await;
+                let retired = Retired {
+                    actors: Arc::new(proof.retired),
                     partitions,
                     lost: inputs.floor_losses,
-                })
-                .await;
-                this.gc.rounds.done_for.set(inputs);
+                };
+                this.retire(retired, floors).await;
+                if is_complete {
+                    this.gc.rounds.done_for.set(inputs);
+                }
             } else {
                 tracing::debug!("abandoned a round of retirement: the cluster has not settled");
             }
             this.gc.rounds.running.replace(None);
+        });
+    }
+
+    /// Tells the owners of the partitions that this node has released, so that they begin a round.
+    pub(in crate::repair) fn report_releases(self: &Rc<Self>, routing: &Arc<RoutingTable>) {
+        if !routing.covers_former_writers() || !self.is_stable(routing) {
+            return;
+        }
+        let unsent = self.worker.node.keyspace.floors.releases.take_unsent();
+        if unsent.is_empty() {
+            return;
+        }
+        let (worker, routing) = (Rc::clone(&self.worker), Arc::clone(routing));
+        task::local("releases", async move {
+            let (node, keyspace) = (&worker.node, &worker.node.keyspace);
+            let mut failed = Floors::new();
+            for (id, entries) in unsent {
+                let named = entries
+                    .iter()
+                    .filter_map(|(it, _)| keyspace.actors.lock().actor(it));
+                let call = rpc::Released::call(&(id, named.collect()));
+                for owner in others(&routing, id) {
+                    let reply = worker.call(owner, &call).await;
+                    node.record_job(Job::Retirement.with(owner), &reply);
+                    if reply.is_err() {
+                        failed.insert(id, entries.clone());
+                    }
+                }
+            }
+            let pause = Duration::from_millis(period_ms(&node.config.load()));
+            sleep(pause).await;
+            for (id, entries) in &failed {
+                keyspace.floors.releases.queue(*id, entries);
+            }
         });
     }
 
@@ -151,15 +220,19 @@ impl RepairDriver {
             && are_all_there
     }
 
-    /// Returns the retired actors, or `None` if the cluster has changed.
-    async fn run_round(&self, routing: &RoutingTable) -> Option<Floor> {
+    /// Returns `None` if the cluster has changed.
+    async fn run_round(&self, routing: &RoutingTable) -> Option<Proof> {
         let rounds = &self.gc.rounds;
+        let (mut first, mut intents) = (None, None);
         loop {
             let census = self.census(routing).await?;
+            first.get_or_insert_with(|| census.clone());
             let next = rounds.running.borrow_mut().as_mut()?.counted(&census);
             match next {
                 Next::Abandon => return None,
-                Next::Pass => {}
+                Next::Pass => {
+                    intents = LedgerScan::of(self.worker.node.engine()).actors_with_intents();
+                }
                 Next::Retire(dead, until) => {
                     debug_assert!(census.values().all(|it| !dead.contains(&it.actor)));
                     let actors = self.worker.node.keyspace.actors.lock();
@@ -169,11 +242,14 @@ impl RepairDriver {
                             .filter_map(|it| actors.index(it.actor))
                             .collect(),
                     );
-                    return Some(
-                        dead.iter()
-                            .filter_map(|it| Some((actors.index(*it)?, until)))
-                            .collect(),
-                    );
+                    let retired = dead
+                        .iter()
+                        .filter_map(|it| Some((actors.index(*it)?, until)));
+                    return Some(Proof {
+                        retired: retired.collect(),
+                        first: first?,
+                        intents: intents?,
+                    });
                 }
             }
             while rounds.is_comparing() && self.is_stable(routing) {
@@ -207,13 +283,46 @@ impl RepairDriver {
         (is_delivered && self.is_stable(routing)).then_some(census)
     }
 
-    /// Applies the result of a round. Raises the retired actors' floors over the writes that records are waiting for,
-    /// and publishes the actors so that counters can fold their increments together.
-    async fn retire(&self, mut retired: Retired) {
+    /// The floors of the former writers of this node's partitions, and whether none is left for another round.
+    async fn cover_writers(&self, routing: &RoutingTable, proof: &Proof) -> (Floors, bool) {
+        let node = &self.worker.node;
+        let writer = |(member, presence): (&NodeId, &Presence)| {
+            let (actor, clock) = (presence.actor, presence.clock);
+            let index = node.keyspace.actors.lock().index(actor)?;
+            let writer = Writer {
+                actor,
+                index,
+                clock,
+            };
+            // The barriers of a census ask only the members.
+            let at = routing.index_of(*member)?;
+            routing.node(at)?.member.then_some((at, writer))
+        };
+        let raises_others = routing.covers_former_writers();
+        let members: Vec<_> = proof.first.iter().filter_map(writer).collect();
+        let former = FormerWriters(&node.keyspace);
+        let (mut floors, mut is_complete) = (Floors::new(), true);
+        for id in node.keyspace.partition_ids() {
+            let route = routing.route(id);
+            let is_writer =
+                |at| at == NodeIndex::ME || raises_others && !route.owners.contains(&at);
+            if route.mine {
+                node.keyspace.wait_while_stuck(id).await;
+                let writers = members.iter().filter(|(at, _)| is_writer(*at));
+                is_complete &=
+                    former.cover(id, writers.map(|(_, it)| *it), &proof.intents, &mut floors);
+            }
+        }
+        (floors, is_complete)
+    }
+
+    /// Applies the result of a round. Adopts `floors`, raises those of the retired actors over the writes that records
+    /// are waiting for, and publishes the actors so that counters can fold their increments together.
+    async fn retire(&self, mut retired: Retired, mut floors: Floors) {
         let keyspace = &self.worker.node.keyspace;
         let retirement = &keyspace.floors.retirement;
         let uncovered = std::mem::take(&mut *retirement.uncovered.lock());
-        let (mut floors, mut members) = (Floors::new(), Floor::default());
+        let mut members = Floor::default();
         for id in retired.partitions.iter() {
             keyspace.wait_while_stuck(id).await;
             let floor = Arc::clone(&keyspace.lock(id).floor);

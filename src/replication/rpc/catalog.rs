@@ -175,6 +175,8 @@ rpcs! {
     Floors "floors": FloorsRequest => Raw, Batch;
     /// Returns what a round of retirement needs to know of the receiver.
     Census "census": () => Presence, Batch;
+    /// Reports that the sender has released a partition, with the actors whose floors a round may raise there.
+    Released "released": (PartitionId, Vec<Actor>) => (), Batch, ReleaseTen;
     /// Gives the receiver its task in the activation of strong policies, and returns its progress.
     Activate "activate": Option<activation::Task> => activation::Report, Batch;
 

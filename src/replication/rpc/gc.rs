@@ -21,10 +21,11 @@ use std::sync::Arc;
 
 use super::{MarkerForm, bitmap, has};
 use crate::engine::keyspace::flushdb::Marker;
+use crate::engine::repair::gc::former_writers::{FormerWriters, NO_WRITE};
 use crate::node::Node;
 use crate::protocol::gc::Floors;
 use crate::replication::codec::Malformed;
-use crate::types::{Hlc, PartitionId};
+use crate::types::{Actor, PartitionId};
 use crate::version::Floor;
 use crate::version::summary::Summary;
 use crate::version::wire::Reader;
@@ -53,9 +54,9 @@ pub(super) fn encode_floors(node: &Node, wanted: &[u8], held: &[u8]) -> Vec<u8> 
             floor = recent;
         }
         if !node.engine().is_logged() && !node.routing().alone {
-            // This entry covers no write. It lets the other owners retire the actor, which this node will forget at a
-            // restart because it has no commit log.
-            floor.raise(node.keyspace.actor(), Hlc(1));
+            // This lets the other owners retire the actor, which this node will forget at a restart because it has no
+            // commit log.
+            floor.raise(node.keyspace.actor(), NO_WRITE);
         }
         match groups.iter_mut().find(|(known, _)| *known == floor) {
             Some((_, ids)) => ids.push(id),
@@ -69,6 +70,18 @@ pub(super) fn encode_floors(node: &Node, wanted: &[u8], held: &[u8]) -> Vec<u8> 
         out.extend_from_slice(&encode_floor(node, &floor));
     }
     out
+}
+
+/// Records a peer's release of a partition. The error is the reply.
+pub(super) fn note_release(
+    node: &Node,
+    id: PartitionId,
+    actors: &[Actor],
+) -> Result<(), &'static str> {
+    let indexes = actors.iter().map(|it| node.engine().intern_actor(*it));
+    let indexes = indexes.collect::<Result<_, _>>()?;
+    FormerWriters(&node.keyspace).receive_release(id, indexes);
+    Ok(())
 }
 
 /// Summarizes the old entries of a floor, if it has some.
@@ -175,7 +188,7 @@ mod tests {
     use super::*;
     use crate::config::{Config, Engine};
     use crate::env::Clock;
-    use crate::types::Actor;
+    use crate::types::Hlc;
 
     fn node() -> Arc<Node> {
         let mut config = Config::default();

@@ -115,7 +115,7 @@ impl<'k> GcPass<'k> {
         let own = floor.get(self.keyspace.actor());
         // If that time cannot rise, the other actors' stand in. The other owners keep collecting their tombstones.
         let reserved_from = partition.reservations.floor_limit();
-        let is_own_held = partition.last_dropped.is_some()
+        let is_own_held = !partition.has_own_writes(self.keyspace.actor())
             || reserved_from.is_some_and(|limit| own >= Some(limit));
         let covered_until = if is_own_held {
             floor.iter().map(|(_, hlc)| hlc).max()
@@ -133,7 +133,7 @@ impl<'k> GcPass<'k> {
 
     pub fn rule_for(&self, id: PartitionId, partition: &Partition) -> GcRule<'_> {
         // A partition that has dropped records logs no floors, so its bound would never rise.
-        let logs_floors = partition.last_dropped.is_none();
+        let logs_floors = partition.has_own_writes(self.keyspace.actor());
         let bounds = self.replay_bounds.as_ref().filter(|_| logs_floors);
         GcRule {
             pass: self,
