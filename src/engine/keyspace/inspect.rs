@@ -82,8 +82,7 @@ impl Locked<'_> {
             Err(Refusal::WrongType) => {
                 let place = self.locks.place(key);
                 if let Some(collection) = self.collection_at(place, key) {
-                    let actors = || self.keyspace.actors.read().clone();
-                    return Ok(collection.shown_kind(self.now, actors));
+                    return self.keyspace.shown_kind_of(key, &collection, self.now);
                 }
                 let record = self.record(key)?;
                 Ok(record.shown_kind(self.now, &self.keyspace.actors.read()))

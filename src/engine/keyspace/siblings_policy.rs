@@ -4,9 +4,12 @@
 //! the live versions, so it does not matter whether an update came before or after a concurrent delete.
 
 use super::Keyspace;
+use super::locked::Refusal;
 use super::policy::Conflict;
+use crate::record::collection::shown::kind_behind_string;
 use crate::record::{Cell, Collection, Kind, Record, Version};
 use crate::types::WallMs;
+use crate::version::History;
 
 impl Keyspace {
     /// Whether the key has the policy `SIBLINGS`. A merge function gets the deletes too, so `MERGE` does not count.
@@ -31,12 +34,28 @@ impl Keyspace {
         winner.filter(|it| it.is_live(now)).cloned()
     }
 
+    /// Whether a listing takes these cells for a string. It runs no merge function, so a live sibling is enough.
+    #[inline]
+    pub(super) fn lists_sibling(&self, key: &[u8], cells: &[Cell], now: WallMs) -> bool {
+        cells.first().is_some_and(|it| it.has_conflict(now))
+            && self.policies.load().of(key).conflict == Conflict::Siblings
+    }
+
     /// The type that a collection shows under its key's policy. It can have a concurrent string beside it.
     #[inline]
-    pub fn shown_kind_of(&self, key: &[u8], collection: &Collection, now: WallMs) -> Option<Kind> {
-        if self.shows_sibling(key, collection.single(), now) {
-            return Some(Kind::String);
+    pub fn shown_kind_of(
+        &self,
+        key: &[u8],
+        collection: &Collection,
+        now: WallMs,
+    ) -> Result<Option<Kind>, Refusal> {
+        let actors = || self.actors.read().clone();
+        if !self.lists_sibling(key, collection.single(), now) {
+            return Ok(collection.shown_kind(now, actors));
         }
-        collection.shown_kind(now, || self.actors.read().clone())
+        let cell = collection.single().iter().take(1).cloned();
+        let string = Record::from_parts(History::default(), cell.collect());
+        let shown = self.shown_kind(key, &string, now)?;
+        Ok(shown.or_else(|| kind_behind_string(collection, now, actors)))
     }
 }

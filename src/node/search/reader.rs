@@ -242,7 +242,7 @@ fn read_content(
     if let Some(collection) = keys.collection_at(place, key) {
         let shown = keys.keyspace.shown_kind_of(key, &collection, keys.now);
         let hash = summary.add_collection(keys, &collection, fields);
-        body = hash.filter(|_| shown == Some(Kind::Hash));
+        body = hash.filter(|_| shown == Ok(Some(Kind::Hash)));
     } else if let Some(bytes) = keys.record_bytes_at(place, key) {
         // The two encodings of a string with one version are read in place. Only other records are decoded.
         if let Peek::Simple(version) = record::peek(bytes)? {

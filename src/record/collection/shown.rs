@@ -20,23 +20,7 @@ use crate::version::ActorTable;
 impl Collection {
     /// The type that the key shows: the first that has a live cell. `None`: the key does not exist.
     pub fn shown_kind(&self, now: WallMs, actors: impl Fn() -> ActorTable) -> Option<Kind> {
-        let visible = self.visible(now, &actors);
-        let first = match &visible.rest {
-            None => visible.first_loaded_kind(),
-            Some(_) => visible.kinds().next(),
-        };
-        let first = first.filter(|_| !visible.field_ttls().have_all_expired(now));
-        if visible.single.is_empty() {
-            return first;
-        }
-        let has_survivors = || visible.is_partial() && visible.ttl().is_leftover();
-        shown_kind(
-            &visible.single,
-            first.into_iter(),
-            has_survivors,
-            now,
-            &actors,
-        )
+        kind_of(self, true, now, actors)
     }
 
     /// The collection's expiry time, from the deadline that wins under `lww`.
@@ -99,6 +83,39 @@ impl Head {
     pub fn deadline(&self, actors: impl Fn() -> ActorTable) -> Option<WallMs> {
         deadline(&self.single, actors)
     }
+}
+
+/// Like [`Collection::shown_kind`], as if the string beside the collection were deleted.
+pub fn kind_behind_string(
+    collection: &Collection,
+    now: WallMs,
+    actors: impl Fn() -> ActorTable,
+) -> Option<Kind> {
+    kind_of(collection, false, now, actors)
+}
+
+#[inline]
+fn kind_of(
+    collection: &Collection,
+    counts_string: bool,
+    now: WallMs,
+    actors: impl Fn() -> ActorTable,
+) -> Option<Kind> {
+    let visible = collection.visible(now, &actors);
+    let first = match &visible.rest {
+        None => visible.first_loaded_kind(),
+        Some(_) => visible.kinds().next(),
+    };
+    let first = first.filter(|_| !visible.field_ttls().have_all_expired(now));
+    if visible.single.is_empty() {
+        return first;
+    }
+    let single = match &visible.single[..] {
+        [string, rest @ ..] if string.kind == Kind::String && !counts_string => rest,
+        all => all,
+    };
+    let has_survivors = || visible.is_partial() && visible.ttl().is_leftover();
+    shown_kind(single, first.into_iter(), has_survivors, now, &actors)
 }
 
 /// Chooses the visible type from the singleton cells and the sorted kinds that have elements. `has_survivors`

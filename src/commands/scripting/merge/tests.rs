@@ -116,6 +116,35 @@ fn nil_means_deleted() {
     }
 }
 
+/// Regression: the newest version of the string decided whether it hid the collection.
+#[test]
+fn the_function_decides_whether_a_string_hides_a_concurrent_collection() {
+    let string: &[_] = &[
+        ("TYPE k", "+string"),
+        ("GET k", "-+1"),
+        ("SCAN 0 TYPE string", "[0, [k]]"),
+        ("APPEND k x", ":4"),
+    ];
+    let set: &[_] = &[("TYPE k", "+set"), ("SADD k y", ":1"), ("SCARD k", ":2")];
+    for (body, writes, refused, checks) in [
+        (JOIN, DELETED_LAST, "SADD k y", string),
+        ("return nil", TWO, "GET k", set),
+    ] {
+        let mut pair = Bench::apart();
+        pair[1].check(&[("SADD k x", ":1")]);
+        for write in writes {
+            pair[0].pass(1);
+            pair[0].run(write);
+        }
+        Bench::meet(&mut pair);
+        let bench = &mut pair[0];
+        load(bench, body, "'no-writes'");
+        bench.check(&[("POLICY SET k MERGE f", "+OK")]);
+        assert!(bench.run(refused).starts_with("-WRONGTYPE"), "{refused}");
+        bench.check(checks);
+    }
+}
+
 #[test]
 fn the_merged_value_lives_as_long_as_its_last_sibling() {
     let writes = [

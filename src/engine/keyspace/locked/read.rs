@@ -78,7 +78,7 @@ impl Locked<'_> {
                     return Ok(None);
                 };
                 // After concurrent writes of different types, a collection can have a string beside it.
-                let string = match keyspace.shown_kind_of(key, &collection, now) {
+                let string = match keyspace.shown_kind_of(key, &collection, now)? {
                     None => return Ok(None),
                     Some(Kind::String) => collection.single().to_vec(),
                     Some(_) => return Err(Refusal::WrongType),
@@ -161,8 +161,7 @@ impl Locked<'_> {
             }
         };
         let actors = || keyspace.actors.read().clone();
-        let shown = collection.and_then(|collection| keyspace.shown_kind_of(key, collection, now));
-        match shown {
+        match collection.map_or(Ok(None), |it| keyspace.shown_kind_of(key, it, now))? {
             None => Ok(None),
             Some(shown) if shown == kind => Ok(collection.map(|it| it.visible(now, actors))),
             Some(_) => Err(Refusal::WrongType),

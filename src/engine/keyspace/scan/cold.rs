@@ -181,7 +181,7 @@ impl<'a> ColdScan<'a> {
     fn presence(&self, key: &[u8], mut head: Head, at: WallMs) -> Presence {
         let keyspace = self.keyspace;
         head.drop_flushed(&self.marker);
-        if keyspace.shows_sibling(key, &head.single, at) {
+        if keyspace.lists_sibling(key, &head.single, at) {
             return Presence::Known(Some(Kind::String));
         }
         head.presence(&self.marker, at, || keyspace.actors.read().clone())

@@ -59,12 +59,16 @@ impl Select<'_> {
             return self.of_record(keyspace, key, bytes, now);
         }
         let collection = space.collections.of(bytes, keyspace.element_key())?;
+        let shown = || {
+            let string = keyspace.lists_sibling(key, collection.single(), now);
+            let string = string.then_some(Kind::String);
+            string.or_else(|| collection.shown_kind(now, || keyspace.actors.read().clone()))
+        };
         match self {
-            Self::Live | Self::Counted => keyspace.shown_kind_of(key, &collection, now),
+            Self::Live | Self::Counted => shown(),
             Self::Conflicts(_) => conflict_among(keyspace, collection.single(), now),
             Self::Strings { .. } => {
-                let shown = keyspace.shown_kind_of(key, &collection, now);
-                shown.filter(|kind| *kind == Kind::String)?;
+                shown().filter(|kind| *kind == Kind::String)?;
                 self.of_strings(keyspace, key, strings_of(collection.single())?, now)
             }
         }
@@ -88,7 +92,7 @@ impl Select<'_> {
             return self.of_undecodable();
         };
         let shown = || {
-            let string = keyspace.shows_sibling(key, &head.single, now);
+            let string = keyspace.lists_sibling(key, &head.single, now);
             let string = string.then_some(Kind::String);
             string.or_else(|| head.shown_kind(now, || keyspace.actors.read().clone()))
         };
@@ -174,11 +178,10 @@ impl Select<'_> {
         let Ok(decoded) = record::decode(bytes) else {
             return self.of_undecodable();
         };
-        let shown = match keyspace.merge_function(key, &decoded, now) {
-            // A scan runs no merge function. Like DBSIZE, it takes a key with a live sibling to exist.
-            Some(_) => Kind::String,
-            None if keyspace.shows_sibling(key, decoded.cells(), now) => Kind::String,
-            None => decoded.shown_kind(now, &keyspace.actors.read())?,
+        let shown = if keyspace.lists_sibling(key, decoded.cells(), now) {
+            Kind::String
+        } else {
+            decoded.shown_kind(now, &keyspace.actors.read())?
         };
         match (self, shown) {
             (Self::Live, kind) => Some(kind),

@@ -87,13 +87,13 @@ impl<'a> Locked<'a> {
         let actors = || keyspace.actors.read().clone();
         let shown = live
             .as_ref()
-            .and_then(|(_, it)| keyspace.shown_kind_of(key, it, now));
+            .map_or(Ok(None), |(_, it)| keyspace.shown_kind_of(key, it, now));
         // Give it back if it shows another type or has expired. With survivors, an expired one still shows its type.
         if let Some((number, other)) =
-            live.take_if(|(_, it)| shown != Some(kind) || it.ttl().has_expired(now, actors))
+            live.take_if(|(_, it)| shown != Ok(Some(kind)) || it.ttl().has_expired(now, actors))
         {
             space.collections.restore(number, other);
-            if shown.is_some_and(|shown| shown != kind) {
+            if shown?.is_some_and(|shown| shown != kind) {
                 return Err(Refusal::WrongType);
             }
         }

@@ -142,8 +142,9 @@ impl Change<'_, '_> {
         let key = self.key;
         let keyspace = self.locked.keyspace;
         let left = self.locked.collection_at(self.place, key);
-        let actors = || keyspace.actors.read().clone();
-        match left.and_then(|left| left.shown_kind(self.locked.now, actors)) {
+        match left.map_or(Ok(None), |it| {
+            keyspace.shown_kind_of(key, &it, self.locked.now)
+        })? {
             None => return Ok(false),
             Some(shown) if shown != self.kind => return Err(Refusal::WrongType),
             Some(_) => {}
