@@ -20,7 +20,7 @@ pub(super) async fn before_transaction(worker: &Worker, client: u64, deadline: I
         && !Box::pin(register(worker, Writes::Global, deadline)).await
     {
         if worker.node.clock.now() >= deadline || !may_register_soon(worker) {
-            // Without a quorum the transaction fails, or `confirm` withholds its reply.
+            // The executor refuses the transaction if it turns out to have writes and messages.
             return;
         }
         sleep(RETRY).await;

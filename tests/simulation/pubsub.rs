@@ -3,6 +3,7 @@
 use dynamo::testing::sim::plan::Fault;
 use dynamo::testing::sim::{Bug, Incident, Subscription, Variant, play_pubsub, script};
 
+use crate::scenarios::{NOTICED_MS, key_of};
 use crate::transactions::info;
 
 const HEARS: &str = "a subscriber hears every";
@@ -160,4 +161,31 @@ fn the_checker_catches_skipped_repeated_and_reordered_messages() {
         &stall(),
         "a publisher's messages keep",
     );
+}
+
+/// Regression: it committed, so a crash before its message would have closed no subscriber.
+#[test]
+fn a_transaction_with_messages_writes_nothing_until_its_node_is_registered() {
+    script(5, async |cluster| {
+        let close = "CONFIG SET client.when_cut_off close";
+        assert_eq!(cluster.ask(0, close).await, "OK");
+        cluster.wait_ms(NOTICED_MS).await;
+        let key = key_of(&cluster, |owners| owners[..2] == [0, 1]);
+        let [set, get] = ["SET @ 1", "GET @"].map(|it| it.replace('@', &key));
+        for peer in 2..5 {
+            cluster.slow(0, peer, 100);
+        }
+        // Any other client's connection would close instead of getting the error.
+        let name = "CLIENT SETNAME dynamo-admin";
+        for (timeout_ms, value, reply) in [
+            (60, "(nil)", "-CLUSTERDOWN too few nodes"),
+            (1_000, "1", "[(nil), OK"),
+        ] {
+            let quorum = format!("QUORUM TIMEOUT {timeout_ms}");
+            let exec = [name, &quorum, "MULTI", &get, &set, "PUBLISH c m", "EXEC"];
+            let replies = cluster.ask_all(0, &exec).await;
+            assert_eq!(cluster.ask(0, &get).await, value, "{replies:?}");
+            assert!(replies.last().unwrap().starts_with(reply), "{replies:?}");
+        }
+    });
 }

@@ -382,6 +382,12 @@ impl Bus<'_> {
             })
     }
 
+    /// Whether enough peers know that this node publishes.
+    pub fn is_registered(self) -> bool {
+        self.registration_quorum(&self.0.routing()) == 0
+            || self.with(|state, now_us, _| state.registration.is_registered(now_us))
+    }
+
     /// Records that a quorum of peers has answered a push, and so knows that this node publishes.
     pub fn confirm_registration(self) {
         self.with(|state, _, _| state.registration.confirm());

@@ -71,9 +71,13 @@ impl Registration {
         !self.clients.is_empty() || self.active_us.is_some_and(|it| now_us < it + LINGER_US)
     }
 
+    pub fn is_registered(&self, now_us: u64) -> bool {
+        self.is_confirmed && self.has_publishers(now_us)
+    }
+
     /// Records that this node publishes, or is about to. Returns whether it is registered.
     pub fn renew(&mut self, client: Option<u64>, now_us: u64) -> bool {
-        self.is_confirmed &= self.has_publishers(now_us);
+        self.is_confirmed = self.is_registered(now_us);
         self.active_us = Some(now_us);
         self.clients.extend(client);
         self.is_confirmed

@@ -49,6 +49,8 @@ pub enum TransactionError {
         /// Its keys are in several partitions.
         is_spread: bool,
     },
+    /// It has writes and messages, and too few peers know that its node publishes. Only its executor says so.
+    Unregistered,
     /// A key's value is unknown: the seat may lack it, and no owner has answered.
     NoOwner,
     /// Any other error, such as a full disk or an unmet quorum. Only `From<String>` builds it.
@@ -57,7 +59,7 @@ pub enum TransactionError {
 
 impl TransactionError {
     /// The variants that have a fixed text.
-    const FIXED: [Self; 11] = [
+    const FIXED: [Self; 12] = [
         Self::Contended,
         Self::Held,
         Self::Unanswered,
@@ -68,6 +70,7 @@ impl TransactionError {
         Self::NoMajority,
         Self::Undecidable { is_spread: false },
         Self::Undecidable { is_spread: true },
+        Self::Unregistered,
         Self::NoOwner,
     ];
 
@@ -89,6 +92,9 @@ impl TransactionError {
             Self::NoMajority => NO_MAJORITY,
             Self::Undecidable { is_spread: false } => UNDECIDABLE,
             Self::Undecidable { is_spread: true } => UNDECIDABLE_SPREAD,
+            Self::Unregistered => {
+                "CLUSTERDOWN too few nodes can be reached for the messages of this write; nothing was written"
+            }
             Self::NoOwner => NO_OWNER,
             Self::Other { text, .. } => text,
         }
@@ -103,7 +109,9 @@ impl TransactionError {
             | Self::Unseated
             | Self::SeatMoving
             | Self::StrongKey => ErrorCode::TryAgain,
-            Self::NoMajority | Self::Undecidable { .. } | Self::NoOwner => ErrorCode::ClusterDown,
+            Self::NoMajority | Self::Undecidable { .. } | Self::Unregistered | Self::NoOwner => {
+                ErrorCode::ClusterDown
+            }
             Self::Other { code, .. } => *code,
         }
     }

@@ -444,9 +444,6 @@ async fn run_together(
         .iter()
         .flat_map(|it| statement::channels(&it.statements))
         .collect();
-    if !channels.is_empty() {
-        publish::prepare(sub).await;
-    }
     let open = requests.iter_mut().filter(|it| it.is_open());
     let mut open: Vec<&mut Request> = open.take(*requests_max).collect();
     let (began, job) = (sub.now(), divisible_job(sub, open.iter().map(|it| &**it)));

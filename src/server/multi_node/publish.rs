@@ -26,11 +26,6 @@ use crate::types::Writes;
 /// How often a publisher checks a congested link.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Registers this node before a transaction that may have messages.
-pub(super) async fn prepare(sub: &Subrequests<'_>) {
-    registration::before_transaction(&sub.worker, sub.session.handle.id, sub.deadline()).await;
-}
-
 /// Publishes the messages of a committed command. With `has_local_keys`, it waits only for this zone.
 pub(super) async fn committed(
     sub: &mut Subrequests<'_>,

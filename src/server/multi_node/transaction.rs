@@ -26,6 +26,7 @@ use crate::node::clients::message_order::PublishTurn;
 use crate::protocol::transaction::error::TransactionError;
 use crate::replication::transaction::R_NONE;
 use crate::resp::{Argv, ErrorCode, Gathered, OwnedArgv, Protocol, append_reply, request_of};
+use crate::server::registration;
 use crate::server::suspend::CLIENT_GONE;
 use crate::server::transaction::execute;
 use crate::session::Session;
@@ -86,9 +87,6 @@ pub(super) async fn exec(sub: &mut Subrequests<'_>) -> Vec<u8> {
     let mut statements = Statement::list(commands, true);
     statement::join_flushes(sub, &mut statements);
     let mut out = sub.reply(|reply| reply.array(statements.len()));
-    if statements.iter().any(|it| it.role == Role::Message) {
-        publish::prepare(sub).await;
-    }
     let mut has_run = false;
     // An empty EXEC still has to check the watched keys.
     let empty = statements.is_empty().then(<&mut [Statement]>::default);
@@ -206,9 +204,6 @@ pub(super) async fn run_job(
     }
     check_headroom(&worker.node, &job)?;
     job.is_compound = !job.is_blocking_pop() && is_compound_write(&worker.node, job.planned());
-    if worker.node.steering.isolation.closes() && may_publish(&worker.node, &job) {
-        publish::prepare(sub).await;
-    }
     // Each new query restarts the job. Without a deadline, a script whose queries differ in every run would never end.
     let deadline = worker.node.clock.now() + QUERY_TIMEOUTS_MAX * sub.parent.timeout(sub.session);
     let has_waited = patience == Patience::Spent;
@@ -219,6 +214,9 @@ pub(super) async fn run_job(
     let mut lists =
         matches!(&*job.commands, [only] if only.words.argv().get(0).is_some_and(is_listing));
     loop {
+        if worker.node.steering.isolation.closes() && may_publish(&worker.node, &job) {
+            registration::before_transaction(&worker, job.handle.id, sub.deadline()).await;
+        }
         let finished = if lists && seat_listing::applies(sub) {
             Box::pin(seat_listing::run(sub, job, quorum)).await
         } else {
@@ -320,9 +318,11 @@ async fn run_query(sub: &mut Subrequests<'_>, database: Database, words: &[Box<[
     scope.run(request_of(words.iter())).await
 }
 
-/// Whether a job can have notifications, or the messages of a script.
+/// Whether a job can have messages or notifications.
 fn may_publish(node: &Node, job: &Job) -> bool {
-    node.keyspace.events.is_on() || job.commands.iter().any(|it| is_script(it.command))
+    node.keyspace.events.is_on()
+        || !job.channels.is_empty()
+        || job.commands.iter().any(|it| is_script(it.command))
 }
 
 /// Counts the job's transactions across partitions, for the decision to gather the seats. Each request of a pipeline is

@@ -237,7 +237,8 @@ impl Attempt {
         let kind = self.shorten(drafted.commit, &complete);
         let flushed = std::mem::take(&mut complete.flushed);
         let mut plan = self.plan(workspace, complete, kind);
-        if let Some(outcome) = self.refuse_decision(&plan) {
+        let refusal = self.refuse_decision(&plan);
+        if let Some(outcome) = refusal.or_else(|| self.refuse_unregistered(jobs, &plan)) {
             self.release();
             return outcome;
         }
@@ -295,6 +296,16 @@ impl Attempt {
             return Some(AttemptOutcome::Refused(error));
         }
         (plan.is_sloppy).then_some(AttemptOutcome::Restart(TransactionError::Unseated))
+    }
+
+    /// Refuses writes with messages while this node is not registered. If it crashed between the two, its peers would
+    /// not close their subscribers. A write with W = 1 must not depend on peers.
+    fn refuse_unregistered(&self, jobs: &[Queued], plan: &Plan) -> Option<AttemptOutcome> {
+        let is_refused = jobs.iter().any(|it| it.pin.is_some())
+            && (!plan.effects.is_empty() || self.flush.is_some())
+            && self.terms.w > 1
+            && !Bus(&self.worker.node).is_registered();
+        is_refused.then_some(AttemptOutcome::Refused(TransactionError::Unregistered))
     }
 
     /// Finds and counts the partitions that lack R owners, and in which every key that was read can do without them.

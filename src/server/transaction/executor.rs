@@ -484,7 +484,13 @@ fn is_transient_refusal(
     w: u8,
 ) -> bool {
     let needed = match error.code() {
-        _ if matches!(error, TransactionError::Undecidable { .. }) => return false,
+        _ if matches!(
+            error,
+            TransactionError::Undecidable { .. } | TransactionError::Unregistered
+        ) =>
+        {
+            return false;
+        }
         ErrorCode::ClusterDown if *error != TransactionError::NoOwner => w,
         ErrorCode::NoReadQuorum => r,
         _ => return false,
