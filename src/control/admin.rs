@@ -49,7 +49,12 @@ impl Control {
     fn operate(&mut self, request: AdminRequest) -> Answer {
         let changes_layout = !matches!(request, AdminRequest::Drain(..) | AdminRequest::Stop);
         match request {
-            AdminRequest::Stage { node, wanted, now } => {
+            AdminRequest::Stage {
+                node,
+                wanted,
+                now,
+                minority_refusal,
+            } => {
                 let change = Staged::from(wanted);
                 let changes = [(node, change.clone())];
                 let planner = self.planner();
@@ -64,6 +69,7 @@ impl Control {
                         ));
                     }
                     planner.refuse_while_changing()?;
+                    minority_refusal.map_or(Ok(()), Err)?;
                     self.commit_next(&next)?;
                     self.clear_staged(Some(node));
                 } else {
@@ -73,7 +79,10 @@ impl Control {
             AdminRequest::Plan => {
                 return self.planner().plan().map(|(plan, _)| Some(Box::new(plan)));
             }
-            AdminRequest::Commit(hash) => {
+            AdminRequest::Commit {
+                hash,
+                minority_refusal,
+            } => {
                 let planner = self.planner();
                 let (plan, next) = planner.plan()?;
                 if hash.len() < HASH_SHOWN || !plan.hash.starts_with(&hash.to_ascii_lowercase()) {
@@ -83,7 +92,12 @@ impl Control {
                     ));
                 }
                 planner.refuse_while_changing()?;
-                for node in planner.given_up(&planner.staged()) {
+                let given_up = planner.given_up(&planner.staged());
+                // Like RING LOST, the replacement of a dead member is a remedy for a lost majority.
+                if given_up.is_empty() {
+                    minority_refusal.map_or(Ok(()), Err)?;
+                }
+                for node in given_up {
                     let status = Status::Lost;
                     self.gossip(GossipInput::Changed(Change::Advanced { node, status }));
                 }

@@ -12,7 +12,8 @@
 //! 4. It makes the change, waits until the members have that, and ends its claim.
 //!
 //! Two changes exclude each other if any member answers both. No member is special, so there is no failover. The sides
-//! of a split each have a turn, and gossip merges their changes afterwards.
+//! of a split each have a turn, and gossip merges their changes afterwards. It cannot merge two layouts or two changes
+//! of an index, so those also need a majority (`server/multi_node/turn.rs`).
 //!
 //! A claim lapses unless it is renewed. If another change then claims the turn, the first learns that it was
 //! *overtaken*, and gets no OK.

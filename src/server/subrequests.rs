@@ -40,6 +40,7 @@ pub(super) enum With {
     Unrouted(bool),
     /// The partitions that listings cover. `None`: all.
     Share(Option<Box<[bool]>>),
+    MinorityRefusal(Option<Box<str>>),
 }
 
 /// The context of one multi-node command.
@@ -103,6 +104,7 @@ impl<'a> Subrequests<'a> {
                 With::InExec(it) => swap(it, &mut self.session.in_exec),
                 With::Unrouted(it) => swap(it, &mut self.parent.is_local),
                 With::Share(it) => swap(it, &mut self.session.share),
+                With::MinorityRefusal(it) => swap(it, &mut self.session.minority_refusal),
             }
         }
     }

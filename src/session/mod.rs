@@ -207,6 +207,8 @@ pub struct Session {
     /// The client's connection has checked the command against its user's rules, counted it and shown it to MONITOR,
     /// on this node or another.
     pub is_reported: bool,
+    /// The error for a commit of a layout, if the command's turn has reached no majority.
+    pub minority_refusal: Option<Box<str>>,
     /// The last command's statistics, if the connection must still add the time that it waits for the reply.
     pub timing: Option<Timing>,
     /// The commands that have run since replies were last sent.
@@ -261,6 +263,7 @@ impl Session {
             confirmation: Confirmation::Missing,
             again: false,
             is_reported: false,
+            minority_refusal: None,
             timing: None,
             unanswered: Unanswered::default(),
             is_error_counted: false,

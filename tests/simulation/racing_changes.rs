@@ -5,6 +5,7 @@ use tokio::task::{JoinHandle, spawn_local};
 
 use super::large_cluster::until_stable;
 use super::scenarios::NOTICED_MS;
+use super::sites::field;
 
 const NODES: [u8; 5] = [0, 1, 2, 3, 4];
 
@@ -238,6 +239,58 @@ fn each_layout_that_gets_ok_takes_effect() {
             let is_refused = reply.starts_with("-TRYAGAIN a layout change is in progress");
             assert_eq!(weight, if is_refused { "1" } else { "2" }, "{replies:?}");
         }
+    });
+}
+
+/// Regression: both sides got OK, and gossip then kept one change. The split is too young for the failure detector.
+#[test]
+fn only_a_majority_changes_an_index_or_the_layout() {
+    script(5, |cluster| async move {
+        for create in ["FT.CREATE i SCHEMA t TAG", "RING STAGE WEIGHT n1 3"] {
+            assert_eq!(cluster.ask(0, create).await, "OK");
+        }
+        cluster.part(&[0, 1]);
+        for change in [
+            "RING STAGE WEIGHT n@ 2 NOW",
+            "FT.ALTER i SCHEMA ADD added@ TAG",
+            "FT.ALIASUPDATE alias@ i",
+            "FT.CREATE other SCHEMA t@ TAG",
+        ] {
+            let replies = race(&cluster, &[0, 2], change).await;
+            assert_eq!(
+                only_winner(&replies, "OK", "-TRYAGAIN this change needs 3"),
+                1
+            );
+        }
+        let hash = field(&cluster, 0, "RING PLAN", "hash").await;
+        let commit = cluster.ask(0, &format!("RING COMMIT {hash}")).await;
+        assert!(
+            commit.starts_with("-TRYAGAIN this change needs 3"),
+            "{commit}"
+        );
+        let lowered = cluster.ask_all(0, &["QUORUM W 2", "FT.ALIASADD a i"]).await;
+        assert_eq!(lowered, ["OK"; 2]);
+    });
+}
+
+/// Regression: the smaller side replied OK, if it had taken its turn just before the split.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_change_of_an_index_that_a_split_interrupts_waits_for_a_majority() {
+    script(5, |cluster| async move {
+        assert_eq!(cluster.ask(0, "FT.CREATE i SCHEMA t TAG").await, "OK");
+        for peer in 2..5 {
+            cluster.slow(0, peer, 40);
+        }
+        let change = send(&cluster, 0, "FT.ALIASADD a i");
+        while cluster.ask(0, "FT._LIST ALIASES").await == "[]" {
+            cluster.wait_ms(1).await;
+        }
+        cluster.part(&[0, 1]);
+        cluster.wait_ms(NOTICED_MS).await;
+        assert!(!change.is_finished());
+        cluster.heal();
+        assert_eq!(change.await.unwrap(), ["OK"]);
     });
 }
 

@@ -77,18 +77,24 @@ pub(super) fn stage(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     if !args.is_done() {
         return Err(CommandError::Syntax);
     }
-    ask(AdminRequest::Stage { node, wanted, now })
+    ask(AdminRequest::Stage {
+        node,
+        wanted,
+        now,
+        minority_refusal: context.session.minority_refusal.clone(),
+    })
 }
 
 pub(super) fn plan(_context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     ask(AdminRequest::Plan)
 }
 
-pub(super) fn commit(_context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+pub(super) fn commit(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let hash = argv.get(2).ok_or(CommandError::Syntax)?;
-    ask(AdminRequest::Commit(
-        String::from_utf8_lossy(hash).into_owned(),
-    ))
+    ask(AdminRequest::Commit {
+        hash: String::from_utf8_lossy(hash).into_owned(),
+        minority_refusal: context.session.minority_refusal.clone(),
+    })
 }
 
 pub(super) fn clear(_context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {

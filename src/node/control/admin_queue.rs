@@ -37,11 +37,17 @@ pub enum AdminRequest {
         wanted: Wanted,
         /// Plans and commits this change at once, without other staged changes.
         now: bool,
+        /// The error for that commit, if this node reaches no majority.
+        minority_refusal: Option<Box<str>>,
     },
     /// Computes the plan for the staged changes.
     Plan,
     /// Commits the plan of this hash.
-    Commit(String),
+    Commit {
+        hash: String,
+        /// The error if this node reaches no majority.
+        minority_refusal: Option<Box<str>>,
+    },
     /// Discards the staged changes.
     Clear,
     /// Drains a member's seats, or undrains it.

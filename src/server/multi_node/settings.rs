@@ -33,7 +33,8 @@ pub(super) async fn change_in_turn(
     let has_rules = resolve(argv).is_some_and(|it| it.is(Trait::CarriesRules));
     let user = argv.get(2).filter(|_| has_rules);
     let before = user.and_then(|user| passwords_of(&sub.worker.node, user));
-    let reply = run_here(sub, argv).await;
+    let refusal = With::MinorityRefusal(turn.minority_refusal.as_deref().map(Box::from));
+    let reply = run_here(&mut sub.with([refusal]), argv).await;
     if ErrorCode::of_reply(&reply).is_some() {
         turn.release();
         return Ok(reply);
@@ -73,6 +74,7 @@ fn sets_password(argv: Argv<'_>) -> bool {
 fn needs(node: &Node, argv: Argv<'_>) -> Option<Needs> {
     let command = resolve(argv)?;
     if command.is(Trait::RingAdmin) {
+        // Only the planner knows whether the command commits a layout that needs a majority.
         return Some(Needs::Nobody);
     }
     if !command.is(Trait::CarriesSettings) || sets_password(argv) {

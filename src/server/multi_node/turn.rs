@@ -11,8 +11,8 @@ use std::time::Duration;
 use tokio::sync::OwnedMutexGuard;
 
 use super::Subrequests;
-use crate::commands::acl;
-use crate::engine::replication::routing_table::NodeIndex;
+use crate::commands::{Trait, acl, resolve};
+use crate::engine::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::env::clock::sleep;
 use crate::env::task;
 use crate::membership::Capability;
@@ -48,6 +48,26 @@ pub(super) enum Needs {
     Nobody,
     /// W of them, or a majority. Gossip carries a change to every member, so a node that is cut off must refuse it.
     Quorum,
+    /// A majority. Gossip would keep only one of two such changes, so at most one side of a split may make any.
+    Majority,
+}
+
+impl Needs {
+    /// The number of members that it needs, and that of all. A client can lower the first with its own W.
+    fn count(self, routing: &RoutingTable, own_w: Option<u8>) -> (usize, usize) {
+        let all = routing
+            .nodes
+            .iter()
+            .filter(|it| it.member && !it.gone)
+            .count();
+        let wanted = match self {
+            Self::Nobody => 0,
+            // W = 1 gives up decisions, and is the remedy for a lost majority.
+            Self::Majority if routing.w > 1 => own_w.map_or(all, usize::from),
+            Self::Quorum | Self::Majority => own_w.unwrap_or(routing.w).into(),
+        };
+        (wanted.min(all / 2 + 1), all)
+    }
 }
 
 /// The answers to one step.
@@ -118,11 +138,8 @@ impl Round {
         worker.node.facts.gossip_with(ids.map(|it| it.id));
     }
 
-    fn check_quorum(&self, sub: &Subrequests<'_>) -> Result<(), String> {
-        let routing = sub.worker.node.routing();
-        let members = routing.nodes.iter().filter(|it| it.member && !it.gone);
-        let (all, w) = (members.count(), sub.session.quorum.w.unwrap_or(routing.w));
-        let needed = usize::from(w).min(all / 2 + 1);
+    fn check_quorum(&self, sub: &Subrequests<'_>, needs: Needs) -> Result<(), String> {
+        let (needed, all) = needs.count(&sub.worker.node.routing(), sub.session.quorum.w);
         let reached = 1 + (self.standings().filter(|it| *it != Standing::Silent)).count();
         if reached >= needed {
             return Ok(());
@@ -139,6 +156,11 @@ impl Round {
 pub(super) struct Turn {
     worker: Rc<Worker>,
     ticket: Ticket,
+    own_w: Option<u8>,
+    /// The members that must hold the change before its OK.
+    holders: Needs,
+    /// Set if too few members have answered for a change that needs a majority, with the error for one.
+    pub(super) minority_refusal: Option<String>,
     _first_of_node: OwnedMutexGuard<()>,
 }
 
@@ -153,12 +175,15 @@ impl Turn {
         let (worker, began) = (Rc::clone(&sub.worker), sub.now());
         let (node, ticket) = (&worker.node, new_ticket(&worker));
         let timeout = Duration::from_millis(sub.session.quorum.timeout_ms.unwrap_or(TIMEOUT_MS));
-        let quorum_timeout = (needs == Needs::Quorum).then(|| sub.deadline() - began);
+        let quorum_timeout = (needs != Needs::Nobody).then(|| sub.deadline() - began);
         let queued = Arc::clone(&node.facts.turns.queue).lock_owned();
         let first = tokio::time::timeout(timeout, queued).await;
-        let turn = Self {
+        let mut turn = Self {
             worker: Rc::clone(&worker),
             ticket,
+            own_w: sub.session.quorum.w,
+            holders: Needs::Nobody,
+            minority_refusal: None,
             _first_of_node: first.map_err(|_| BUSY)?,
         };
         let (mut step, mut pause, mut free_since) = (Step::Claim, FIRST_PAUSE, sub.now());
@@ -166,7 +191,7 @@ impl Turn {
             let round = Round::run(&worker, ticket, step).await;
             let (now, waited) = (sub.now(), sub.now() - began);
             if let Some(limit) = quorum_timeout
-                && let Err(error) = round.check_quorum(sub)
+                && let Err(error) = round.check_quorum(sub, needs)
             {
                 if waited >= limit {
                     break Err(error);
@@ -178,6 +203,12 @@ impl Turn {
                 let patience = Duration::from_millis(patience_ms(node));
                 let has_waited = now >= free_since + patience || waited >= timeout;
                 if is_current(round.standings(), has_waited) {
+                    turn.minority_refusal = round.check_quorum(sub, Needs::Majority).err();
+                    let is_of_layout = resolve(argv).is_some_and(|it| it.is(Trait::RingAdmin));
+                    let is_exclusive = needs == Needs::Majority || is_of_layout;
+                    if is_exclusive && turn.minority_refusal.is_none() {
+                        turn.holders = Needs::Majority;
+                    }
                     break recheck(sub, argv);
                 } else if waited >= timeout {
                     break Err(BEHIND.to_owned());
@@ -207,7 +238,11 @@ impl Turn {
     /// Ends the turn of a change that is saved here, once the reachable members have it. Returns the members that have
     /// not confirmed it. They learn it by gossip.
     pub(super) async fn finish(self) -> Result<Vec<NodeIndex>, String> {
-        let lacking = spread(&self.worker, self.ticket, Step::Claim).await;
+        let needed = || {
+            let (needed, _) = self.holders.count(&self.worker.node.routing(), self.own_w);
+            needed
+        };
+        let lacking = spread(&self.worker, self.ticket, Step::Claim, &needed).await;
         self.release();
         lacking
     }
@@ -239,8 +274,14 @@ fn recheck(sub: &mut Subrequests<'_>, argv: Argv<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Repeats a step until the reachable members have this node's state. Returns the members that have not confirmed that.
-async fn spread(worker: &Worker, ticket: Ticket, step: Step) -> Result<Vec<NodeIndex>, String> {
+/// Repeats a step until the reachable members have this node's state, and at least `needed` members. Returns those that
+/// have not confirmed that.
+async fn spread(
+    worker: &Worker,
+    ticket: Ticket,
+    step: Step,
+    needed: &dyn Fn() -> usize,
+) -> Result<Vec<NodeIndex>, String> {
     let (node, mut pause) = (&worker.node, FIRST_PAUSE);
     // A stall of this node does not count, because only an answer after it shows whether a rival has come.
     let mut left = Duration::from_millis(patience_ms(node));
@@ -252,7 +293,9 @@ async fn spread(worker: &Worker, ticket: Ticket, step: Step) -> Result<Vec<NodeI
         }
         if let Some(took) = round.took {
             left = left.saturating_sub(took + pause);
-            if step == Step::Claim && is_outvoted(round.standings()) {
+            let holds = |it: &Standing| matches!(it, Standing::Equal | Standing::Unsaved);
+            let is_short = 1 + round.standings().filter(holds).count() < needed();
+            if is_short || step == Step::Claim && is_outvoted(round.standings()) {
                 if left.is_zero() && node.clock.now() >= deadline {
                     return Err(UNSPREAD.to_owned());
                 }
@@ -282,7 +325,7 @@ pub(super) async fn await_saved(worker: &Worker, queued: Option<u64>) -> Result<
 
 /// Waits until the reachable members have a change that has needed no turn.
 pub(super) async fn await_gossip(worker: &Worker) -> Result<(), String> {
-    spread(worker, new_ticket(worker), Step::End)
+    spread(worker, new_ticket(worker), Step::End, &|| 0)
         .await
         .map(drop)
 }

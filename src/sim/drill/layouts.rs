@@ -9,7 +9,9 @@ use crate::env::net::simulated::Host;
 use crate::node::Node;
 use crate::node::control::rebalance::Step;
 use crate::sim::client::{Each, Quorum};
+use crate::sim::link::Link;
 use crate::sim::plan::Fault;
+use crate::sim::reply::words;
 
 /// Longer than one step of a layout change, unless it waits for an unreachable node.
 pub(super) const STEP_MS: u64 = 8_000;
@@ -50,13 +52,15 @@ impl Drill<'_> {
         }
     }
 
-    /// Both sides of a cut commit a layout.
+    /// Both sides of a cut commit a layout, because their operators have waived the majority.
     pub(super) async fn dispute(&mut self) {
         let keys = self.fresh("p");
         self.burst(self.first, Each::Set, &keys).await;
         self.strike(&Fault::Split(vec![self.first, self.second]));
         for node in [self.first, self.third()] {
-            tell(node, &format!("RING STAGE WEIGHT n{node} 0.4 NOW")).await;
+            let commit = format!("RING STAGE WEIGHT n{node} 0.4 NOW");
+            let requests = ["QUORUM W 1", &commit].map(words);
+            drop(Link::to(node).ask(&requests).await);
         }
         wait_ms(1_000).await;
     }

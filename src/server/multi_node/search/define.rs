@@ -43,7 +43,7 @@ pub(super) async fn run(
         |a: &Definition, b: &Definition| a.name == b.name && a.schema.hash() == b.schema.hash();
     let (turn, queued) = loop {
         prepare(sub, argv, &mut call).await?;
-        let turn = Turn::take(sub, argv, Needs::Quorum).await;
+        let turn = Turn::take(sub, argv, Needs::Majority).await;
         let turn = turn.map_err(|error| match call {
             SearchCall::Drop {
                 deletes_documents: true,
@@ -97,7 +97,7 @@ async fn prepare(
         // An application that creates its index at each start gets the error that it expects, even in an outage.
         SearchCall::Create(definition) => check_unused(&sub.worker.node, definition),
         SearchCall::Alter { altered, .. } => {
-            Turn::take(sub, argv, Needs::Quorum).await?.release();
+            Turn::take(sub, argv, Needs::Majority).await?.release();
             *altered = with_cutoff(&sub.worker.node, altered.clone())?;
             build(sub, altered).await
         }
@@ -105,7 +105,7 @@ async fn prepare(
             definition,
             deletes_documents: true,
         } => {
-            Turn::take(sub, argv, Needs::Quorum).await?.release();
+            Turn::take(sub, argv, Needs::Majority).await?.release();
             delete_documents(sub, definition).await
         }
         _ => Ok(()),
