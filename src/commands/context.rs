@@ -150,7 +150,10 @@ impl Nothing {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Walk {
     /// RANDOMKEY.
-    RandomKey,
+    RandomKey {
+        /// A bitmap of the partitions to choose from. `None`: all.
+        only: Option<Box<[u8]>>,
+    },
     /// RANDOMKEY for a user who sees only some keys: the first such key after a random position.
     VisibleKey {
         /// Where it continues.

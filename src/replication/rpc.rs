@@ -44,7 +44,6 @@ use crate::protocol::anti_entropy::{HashList, RowList};
 use crate::resp::Reply;
 use crate::types::Database;
 pub use crate::types::partition_bitmap::bitmap;
-use crate::types::partition_bitmap::has;
 use crate::version::wire::Reader;
 use crate::version::wire::codec::DecodeError;
 use crate::version::wire::forms::{FixedWidth, Form, List, Standard};
@@ -84,10 +83,6 @@ fn serve(
     out: &mut Reply<'_>,
 ) -> Option<Box<[u8]>> {
     match request {
-        Request::Count(Raw(bitmap)) => match count(node, locked, &bitmap) {
-            Some(keys) => Count::reply(&keys, out),
-            None => out.error("TRYAGAIN this node is counting its keys"),
-        },
         Request::ClientMaps(maps) => {
             node.steering.slots.merge_maps(&maps);
             ClientMaps::reply(&slot_history::report(node), out);
@@ -177,19 +172,6 @@ fn serve(
         _ => out.error("ERR this request must run in a task of its own"),
     }
     None
-}
-
-/// Counts the keys of these partitions in the selected database. `None`: this node does not know their number yet.
-fn count(node: &Node, locked: &mut Locked<'_>, bitmap: &[u8]) -> Option<i64> {
-    let (database, mut keys, mut is_exact) = (locked.database, 0, true);
-    let (keyspace, now) = (locked.keyspace, node.stopped_clock().unwrap_or(locked.now));
-    locked.locks.for_each_partition(|id, partition| {
-        if let Some(space) = partition.space(database).filter(|_| has(bitmap, id)) {
-            keys += space.live_keys(keyspace, now);
-            is_exact &= !space.is_recounting();
-        }
-    });
-    is_exact.then_some(keys as i64)
 }
 
 /// The fingerprint for a peer's WATCH. A peer that cannot reach the seat of an ordinary key sends its EXEC through this

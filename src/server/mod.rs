@@ -24,6 +24,7 @@ mod forwarded;
 mod housekeeping;
 mod idle_clients;
 mod index_eviction;
+mod key_count;
 pub mod listener;
 mod lost_writes;
 mod multi_node;

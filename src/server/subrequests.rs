@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use smallvec::SmallVec;
 
+use super::key_count;
 use super::pipeline::{Pipeline, Step};
 use super::socket::Socket;
 use crate::commands::dispatch::Ended;
@@ -270,14 +271,16 @@ impl<'a> Subrequests<'a> {
             return self.with([With::Unrouted(true)]).run(request).await;
         }
         let (worker, mut cold) = (&self.worker, None);
+        if let [name, bitmap] = &words[..]
+            && rpc::Count::NAME == [&**name]
+        {
+            let mut out = Vec::new();
+            let mut reply = Reply::new(&mut out, self.session.protocol);
+            key_count::serve(&worker.node, self.session.database, bitmap, &mut reply).await;
+            drop(reply);
+            return out;
+        }
         loop {
-            if words
-                .first()
-                .is_some_and(|name| rpc::Count::NAME == [&**name])
-            {
-                // A count locks every partition, so a long script would stall this worker.
-                worker.node.keyspace.wait_while_any_stuck().await;
-            }
             let reply = self.reply(|reply| {
                 let write_batch = &mut *worker.write_batch.borrow_mut();
                 cold = rpc::answer(

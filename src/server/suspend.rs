@@ -12,7 +12,7 @@ use crate::env::clock::sleep;
 use crate::env::net::{Stream, has_ended};
 use crate::node::Node;
 use crate::node::control::settings::UNSAVED;
-use crate::node::transaction::UndecidedExpiry;
+use crate::node::transaction::{EarlierWriter, UndecidedExpiry};
 use crate::protocol::transaction::error::TransactionError;
 use crate::resp::Reply;
 use crate::session::{Quorum, Session};
@@ -143,16 +143,8 @@ pub(super) async fn walk_off_thread(
         .filter(|_| may_hold_lock(&walk, quorum));
     let now = stopped.unwrap_or(now);
     let writers = earlier_writers(node, &walk, database, quorum);
-    // The refusal must reach a peer before that gives up the step.
-    let until_ms = node.mono_ms() + node.routing().request_timeout_ms / 4 * 3;
-    await_undecided_expiries(node, database, now).await;
-    let is_running = || writers.iter().any(|it| it.enforce_lease(node));
-    while is_running() && node.mono_ms() < until_ms {
-        sleep(Duration::from_millis(1)).await;
-    }
-    let is_held = is_running() || writers.iter().any(|it| it.may_have_unmerged_writes(node));
-    if is_held {
-        return reply.error(TransactionError::Held.text());
+    if let Err(error) = await_transactions(node, database, now, &writers).await {
+        return reply.error(error.text());
     }
     let Some(disk) = &node.disk else {
         while !step_blocking(node, &mut walk, database, now, reply) {}
@@ -174,6 +166,26 @@ pub(super) async fn walk_off_thread(
             None => return reply.error("TRYAGAIN the node is stopping"),
         };
     }
+}
+
+/// Waits for the transactions that may change which keys have expired at `now`.
+pub(super) async fn await_transactions(
+    node: &Node,
+    database: Database,
+    now: WallMs,
+    writers: &[EarlierWriter],
+) -> Result<(), TransactionError> {
+    // The refusal must reach a peer before that gives up the step.
+    let until_ms = node.mono_ms() + node.routing().request_timeout_ms / 4 * 3;
+    await_undecided_expiries(node, database, now).await;
+    let is_running = || writers.iter().any(|it| it.enforce_lease(node));
+    while is_running() && node.mono_ms() < until_ms {
+        sleep(Duration::from_millis(1)).await;
+    }
+    if is_running() || writers.iter().any(|it| it.may_have_unmerged_writes(node)) {
+        return Err(TransactionError::Held);
+    }
+    Ok(())
 }
 
 /// Waits for the commits that may extend a TTL beyond `now`. A transaction that prepares later sees the key as expired.

@@ -816,6 +816,51 @@ fn a_listing_knows_a_ttl_that_only_the_seat_has() {
     });
 }
 
+/// Regression: with several partitions, DBSIZE and RANDOMKEY did not wait for a running transaction.
+#[test]
+fn a_count_and_a_random_key_know_the_ttl_that_a_running_commit_sets() {
+    script(3, |cluster| async move {
+        cluster.wait_ms(HANDOVER_MS).await;
+        let key = key_of(&cluster, |it| it[0] == 0);
+        let expire = eval(
+            "return redis.call('PEXPIRE',KEYS[1],ARGV[1])",
+            &format!("1 {key}"),
+        );
+        // The first commit of a partition takes a round before its lock.
+        cluster.ask(0, &format!("SET {key} v")).await;
+        assert_eq!(cluster.ask(0, &format!("{expire} 9000")).await, "1");
+        let rows = [(9_000, 10, ["0", "(nil)"]), (400, 9_000, ["1", &key])];
+        for (reader, (ttl_ms, new_ttl_ms, wanted)) in
+            (0..2).flat_map(|it| rows.map(|row| (it, row)))
+        {
+            assert_eq!(
+                cluster.ask(0, &format!("SET {key} v PX {ttl_ms}")).await,
+                "OK"
+            );
+            let left_ms: u64 = cluster
+                .ask(0, &format!("PTTL {key}"))
+                .await
+                .parse()
+                .unwrap();
+            cluster.wait_ms(left_ms.min(400) - 20).await;
+            for peer in [1, 2] {
+                cluster.slow(0, peer, 80);
+            }
+            let write = begin(&cluster, 0, &format!("{expire} {new_ttl_ms}"));
+            cluster.wait_ms(40).await;
+            let listings = ["DBSIZE", "RANDOMKEY"].map(|it| begin(&cluster, reader, it));
+            assert_eq!(write.await.unwrap(), "1");
+            let [count, random] = listings;
+            let replies = [count.await.unwrap(), random.await.unwrap()];
+            assert_eq!(replies, wanted, "{reader}, {ttl_ms}");
+            for peer in [1, 2] {
+                cluster.slow(0, peer, 1);
+            }
+            cluster.wait_ms(200).await;
+        }
+    });
+}
+
 /// Regression: a scan waited only for a key that looked expired already.
 #[test]
 fn a_scan_omits_a_key_whose_new_deadline_passes_during_the_commit() {

@@ -163,7 +163,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         tips: &["request_policy:all_shards", "nondeterministic_output"],
         semantics: Semantics::Coverage,
         divergence: differs(
-            "It fails with CLUSTERDOWN if the reachable nodes have no key and some partition has no reachable owner.",
+            "It fails with CLUSTERDOWN if the reachable nodes have no key and a SCAN would fail.",
         ),
         plan: Plan::Scan(Scan::Random),
         run: walks::randomkey,

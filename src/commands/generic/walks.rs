@@ -6,6 +6,7 @@ use crate::commands::args::{Args, integer};
 use crate::commands::collection::cursor;
 use crate::commands::context::{Found, Walk};
 use crate::commands::{CommandError, Context, Flow, Outcome, Wait};
+use crate::engine::replication::routing_table::NodeIndex;
 use crate::engine::{Locked, Scanner, Select, StringType, WriteBatch, cursor_at, partition_of};
 use crate::glob;
 use crate::node::Node;
@@ -27,9 +28,20 @@ pub const SCAN_BYTES: usize = 64 << 20;
 /// The reply of a scan that would omit keys.
 pub const UNREADABLE_KEYS: &str = "ERR some keys cannot be read from disk";
 
+/// Whether a listing is a part of one across nodes. The commands of a script are reported too, but come from a client.
+fn is_from_node(session: &Session) -> bool {
+    session.is_reported && !session.in_unit
+}
+
 pub(super) fn randomkey(context: &mut Context<'_>, _argv: Argv<'_>) -> Outcome {
     let Some(user) = key_filter(context.node, context.session) else {
-        return walk(context, Walk::RandomKey);
+        // Only a seat knows its locks, and a TTL that has just changed.
+        let (routing, keyspace) = (context.node.shared_routing(), &context.node.keyspace);
+        let is_seat = |id: &PartitionId| routing.route(*id).seat == Some(NodeIndex::ME);
+        let seats = keyspace.partition_ids().filter(is_seat);
+        let only = (is_from_node(context.session) && !routing.alone)
+            .then(|| partition_bitmap::bitmap(seats, keyspace.partition_count()));
+        return walk(context, Walk::RandomKey { only });
     };
     let visible = Walk::VisibleKey {
         cursor: random_cursor(context.node, context.keys.batch.sampler.bits()),
@@ -79,10 +91,8 @@ impl Start {
     }
 
     fn parse(session: &Session, argv: Argv<'_>) -> Result<Self, CommandError> {
-        // The commands of a script are reported too, but they come from a client.
-        let is_from_node = session.is_reported && !session.in_unit;
         let word = argv.get(1).unwrap_or_default();
-        let mut pieces = word.splitn(2, |byte| is_from_node && *byte == b':');
+        let mut pieces = word.splitn(2, |byte| is_from_node(session) && *byte == b':');
         Ok(Self {
             cursor: cursor(pieces.next().unwrap_or_default())?,
             only: pieces.next().map(Box::from),
@@ -186,17 +196,19 @@ pub fn earlier_writers(
     database: Database,
     quorum: Quorum,
 ) -> Vec<EarlierWriter> {
-    let Walk::Scan { cursor, only, .. } = walk else {
-        return Vec::new();
+    let (cursor, only) = match walk {
+        Walk::Scan { cursor, only, .. } => (*cursor, only),
+        Walk::RandomKey { only } if only.is_some() => (0, only),
+        _ => return Vec::new(),
     };
     let routing = node.routing();
-    let reachable = (partition_of(*cursor).0..node.keyspace.partition_count())
+    let reachable = (partition_of(cursor).0..node.keyspace.partition_count())
         .map(PartitionId)
         .filter(|id| {
             only.as_ref()
                 .is_none_or(|it| partition_bitmap::has(it, *id))
         })
-        .take_while(|id| routing.route(*id).mine);
+        .take_while(|id| routing.route(*id).mine || matches!(walk, Walk::RandomKey { .. }));
     EarlierWriter::find(node, database, reachable, may_hold_lock(walk, quorum))
 }
 
@@ -244,7 +256,9 @@ fn try_step(
     let mine = |id| routing.route(id).mine && (routing.alone || !node.rebuild_state.lacks(id));
     match walk {
         Walk::Slot { .. } => return step_in_slot(walk, locked, node, reply),
-        Walk::RandomKey => {
+        Walk::RandomKey { only } => {
+            let is_wanted = |id| only.as_ref().is_none_or(|it| partition_bitmap::has(it, id));
+            let mine = |id| mine(id) && is_wanted(id);
             let mut scanner = Scanner::new(locked, disk, &mine);
             match scanner.random_key() {
                 Some(key) => reply.bulk(&key),

@@ -125,7 +125,7 @@ rpcs! {
     HasConsumers "consumers": () => i64, Batch;
 
     /// Counts the keys of the partitions in a bitmap.
-    Count "count": Raw => i64, BatchOrTask;
+    Count "count": Raw => i64, Task;
     /// Exchanges the slot maps that cluster clients were given.
     ClientMaps "client-maps": client_maps::GivenMaps => client_maps::Report, Batch, ReleaseTen;
     /// Returns the receiver's part of a flush's marker. Earlier commands may be waiting for that flush's locks.

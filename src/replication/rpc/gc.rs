@@ -19,12 +19,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{MarkerForm, bitmap, has};
+use super::{MarkerForm, bitmap};
 use crate::engine::keyspace::flushdb::Marker;
 use crate::engine::repair::gc::former_writers::{FormerWriters, NO_WRITE};
 use crate::node::Node;
 use crate::protocol::gc::Floors;
 use crate::replication::codec::Malformed;
+use crate::types::partition_bitmap::has;
 use crate::types::{Actor, PartitionId};
 use crate::version::Floor;
 use crate::version::summary::Summary;

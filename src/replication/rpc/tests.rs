@@ -5,6 +5,7 @@ use crate::engine::Waiter;
 use crate::protocol::partition_sync::{Offer, RecordPosition, encode_offer};
 use crate::protocol::transaction::Key;
 use crate::record::Kind;
+use crate::types::partition_bitmap::has;
 use crate::types::{Actor, Hlc, NodeId, PartitionId};
 use crate::version::summary::Summary;
 use crate::version::wire::codec::Wire as _;

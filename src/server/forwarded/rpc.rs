@@ -28,7 +28,7 @@ use crate::resp::{Protocol, Reply, too_long_error};
 use crate::search::Definition;
 use crate::server::multi_node::optimistic_read;
 use crate::server::{
-    copies, disk_limit, eviction, index_eviction, lost_writes, transaction, watch,
+    copies, disk_limit, eviction, index_eviction, key_count, lost_writes, transaction, watch,
 };
 use crate::session::Session;
 use crate::version::wire::codec::decode;
@@ -68,7 +68,6 @@ impl Forwarded {
         let (node, words) = (&self.worker.node, words(forwarded));
         match Lane::of(&words) {
             Lane::BatchOrTask => match Request::decode(&words) {
-                Ok(Request::Count(_)) if node.keyspace.is_any_stuck() => Lane::Task,
                 Ok(Request::Fingerprint(it))
                     if !it.is_local && watch::may_be_stale(node, forwarded.database, &it.key) =>
                 {
@@ -231,11 +230,10 @@ impl Forwarded {
                 watch::catch_up(worker, forwarded.database, &it.key).await;
                 out.raw(&self.load_and_answer(forwarded).await);
             }
-            request => {
-                debug_assert!(matches!(request, Request::Count(_)), "no handler");
-                node.keyspace.wait_while_any_stuck().await;
-                out.raw(&self.load_and_answer(forwarded).await);
+            Request::Count(Raw(bitmap)) => {
+                key_count::serve(node, forwarded.database, &bitmap, out).await;
             }
+            _ => debug_assert!(false, "no handler"),
         }
         Ok(())
     }

@@ -5,7 +5,7 @@
 //!
 //! R owners list each partition for SCAN, CONFLICTS and KEYS. So a key that exists throughout is returned, despite
 //! failures and layout changes. A quorum read decides on a key that only some of them list. RANDOMKEY and DBSIZE ask
-//! one owner, and so does KEYS in a partition that is [in sync](InSync).
+//! the seats. KEYS asks one owner of a partition that is [in sync](InSync).
 //!
 //! Only a seat knows its locks, and a TTL that has just changed. So unless R is 1, the seat is one of those
 //! owners.
@@ -17,7 +17,7 @@ use std::time::Duration;
 use super::in_sync::InSync;
 use super::listing::Listing;
 use super::window::{Answers, Joined, Next, Outcome, Part, Sources, Window};
-use super::{Subrequests, error};
+use super::{Subrequests, With, error};
 use crate::commands::Scan;
 use crate::commands::acl::key_filter;
 use crate::commands::context::Found;
@@ -28,10 +28,12 @@ use crate::env::clock::sleep;
 use crate::env::rng;
 use crate::membership::Capability;
 use crate::protocol::transaction::error::TransactionError;
-use crate::replication::{NodeRequest, rpc};
+use crate::replication::NodeRequest;
+use crate::replication::rpc::{self, RpcError};
 use crate::resp::{Argv, Value, gathered_bytes_max};
 use crate::server::retry::RETRY;
 use crate::server::suspend::{CLIENT_GONE, is_client_gone, is_stopped_scan};
+use crate::session::Quorum;
 use crate::types::{ColdSort as _, PartitionId, Reads, Writes};
 
 /// The most steps in one SCAN. With MATCH or TYPE, a single step would often return nothing.
@@ -55,6 +57,11 @@ const HELD_MAX: Duration = Duration::from_secs(30);
 /// Too few owners of some partition can be reached.
 fn no_quorum(r: usize, answered: usize) -> Value {
     error(format!("CLUSTERDOWN R={r} not met (answered {answered})"))
+}
+
+/// Whether a seat has refused because of a running transaction.
+fn is_held(error: &str) -> bool {
+    TransactionError::Held == error.into()
 }
 
 /// One step of a walk.
@@ -176,10 +183,7 @@ impl<'o> Steps<'o> {
         let since = sub.now();
         loop {
             let step = self.try_run(sub, cursor).await;
-            let is_held = match &step {
-                Step::Refused(Value::Error(text)) => TransactionError::Held == text.as_str().into(),
-                _ => false,
-            };
+            let is_held = matches!(&step, Step::Refused(Value::Error(text)) if is_held(text));
             // The executor repeats a listing at the seat, because it must survey that seat again.
             if !is_held || self.is_at_seat() || sub.now() > since + HELD_MAX {
                 return step;
@@ -471,7 +475,7 @@ async fn all_keys(sub: &mut Subrequests<'_>, listing: Listing, argv: Argv<'_>) -
     }
 }
 
-/// RANDOMKEY for a user who sees only some keys: one of the first such keys after a random position.
+/// RANDOMKEY by a scan: one of the first keys after a random position that the user may see.
 async fn visible_key(sub: &mut Subrequests<'_>, listing: Listing) -> Value {
     let options: [&[u8]; 2] = [b"COUNT", KEYS_STEP];
     let mut at = random_cursor(&sub.worker.node, rng::random_u64());
@@ -497,45 +501,40 @@ async fn visible_key(sub: &mut Subrequests<'_>, listing: Listing) -> Value {
     }
 }
 
-/// RANDOMKEY: asks an owner of a random partition, and if that has no key, all nodes at once.
+/// RANDOMKEY: asks the seat of a random partition, and if that has no key, all nodes at once.
 async fn random_key(sub: &mut Subrequests<'_>, listing: Listing) -> Value {
-    if key_filter(&sub.worker.node, sub.session).is_some() {
-        return visible_key(sub, listing).await;
-    }
-    if let Listing::KeysAt(seat) = listing {
-        let mut replies = sub.ask_each(&[seat], [&b"RANDOMKEY"[..]]).await;
-        return match replies.pop().flatten() {
-            // During a layout change, a seat may list no partition and so find no key. A scan shows the difference.
-            Some(Value::Null) => visible_key(sub, listing).await,
-            reply => reply.unwrap_or_else(|| no_quorum(1, 0)),
-        };
-    }
-    let partitions = partition_count(sub);
-    let chosen = PartitionId((rng::random_u64() % u64::from(partitions)) as u16);
-    let mut first = owners_up(sub, chosen);
-    first.truncate(1);
-    let all = sub.worker.plane.borrow().members().up;
-    let mut covered = true;
-    for nodes in [first, all] {
-        for reply in sub.ask_each(&nodes, [&b"RANDOMKEY"[..]]).await {
-            match reply {
-                Some(reply @ Value::Bulk(_)) => return reply,
-                Some(Value::Null) => {}
-                _ => covered = false,
-            }
+    let rounds = match listing {
+        _ if key_filter(&sub.worker.node, sub.session).is_some() => Vec::new(),
+        Listing::KeysAt(seat) => vec![vec![seat]],
+        Listing::Keys | Listing::Conflicts => {
+            let chosen = PartitionId((rng::random_u64() % u64::from(partition_count(sub))) as u16);
+            let plane = sub.worker.plane.borrow();
+            vec![Vec::from_iter(plane.seat(chosen)), plane.members().up]
+        }
+    };
+    for nodes in rounds {
+        let replies = sub.ask_each(&nodes, [&b"RANDOMKEY"[..]]).await;
+        let mut replies = replies.into_iter().flatten();
+        if let Some(key) = replies.find(|it| matches!(it, Value::Bulk(_))) {
+            return key;
         }
     }
-    covered &= (0..partitions).all(|id| !owners_up(sub, PartitionId(id)).is_empty());
-    if covered {
-        Value::Null
-    } else {
-        no_quorum(1, 0)
+    // A node answers only for the partitions that it coordinates, so only a scan shows that there is no key.
+    let reply = visible_key(sub, listing).await;
+    if listing != Listing::Keys || reply != error(UNREADABLE_KEYS) {
+        return reply;
     }
+    // Any key will do, so one owner that can read its disk is enough.
+    let quorum = Quorum {
+        r: Some(1),
+        ..sub.session.quorum
+    };
+    visible_key(&mut sub.with([With::Quorum(quorum)]), listing).await
 }
 
 /// DBSIZE: each partition counted at its seat, which has all that was acknowledged, or at another owner.
 async fn count_keys(sub: &mut Subrequests<'_>, listing: Listing) -> Value {
-    let of = partition_count(sub);
+    let (of, since) = (partition_count(sub), sub.now());
     let mut left: Vec<PartitionId> = (0..of).map(PartitionId).collect();
     left.retain(|partition| shows(sub, *partition));
     let (mut failed, mut keys): (Vec<NodeIndex>, i64) = (Vec::new(), 0);
@@ -556,8 +555,15 @@ async fn count_keys(sub: &mut Subrequests<'_>, listing: Listing) -> Value {
         });
         let replies = sub.rpcs(&calls.collect::<Vec<_>>()).await;
         for ((to, part), reply) in parts.into_iter().zip(replies) {
+            let is_held = matches!(&reply, Err(RpcError::Refused(text)) if is_held(text));
             if let Ok(some) = reply {
                 keys += some;
+            } else if is_held && listing == Listing::Keys {
+                if sub.now() > since + HELD_MAX {
+                    return error(TransactionError::Held.text());
+                }
+                sleep(RETRY).await;
+                left.extend(part);
             } else if matches!(listing, Listing::KeysAt(_))
                 && key_filter(&sub.worker.node, sub.session).is_none()
             {
