@@ -243,16 +243,17 @@ impl Publisher {
             self.node.transactions.rerouted_ms.store(now.0, Relaxed);
         }
         let keyspace = &self.node.keyspace;
-        let is_seat = |table: &RoutingTable, id| table.route(id).seat == Some(NodeIndex::ME);
-        if keyspace
-            .partition_ids()
-            .any(|id| is_seat(before, id) && !is_seat(&next, id))
-        {
-            keyspace.seat_losses.fetch_add(1, Relaxed);
-        }
-        // This precedes the table, so that no EXEC of a new epoch relies on a WATCH's note that ended with the old one.
-        let epochs = keyspace.partition_ids().filter(|_| !alone);
-        let epochs = epochs.map(|id| next.seats.strong_epoch(id).map(|epoch| epoch.hlc));
+        // These precede the table, so that no EXEC of a new tenure relies on a WATCH's note of the old one.
+        let partitions = || keyspace.partition_ids().filter(|_| !alone);
+        let held = partitions().map(|id| {
+            let in_zone = next
+                .zone
+                .as_ref()
+                .map_or_default(|it| it.seats.incumbency(id));
+            [next.seats.incumbency(id), in_zone]
+        });
+        keyspace.incumbencies.store(Arc::new(held.collect()));
+        let epochs = partitions().map(|id| next.seats.strong_epoch(id).map(|epoch| epoch.hlc));
         keyspace.strong_epochs.store(Arc::new(epochs.collect()));
         self.node.replication.write_quorums.note(&self.node);
         self.node.routing.store(Arc::clone(&next));

@@ -28,7 +28,6 @@ pub use keyspace::digest::digest_of;
 pub use keyspace::hlc::doubt::ClockAtStart;
 pub use keyspace::hlc::pace::Pace;
 pub use keyspace::inspect::is_as_it_was;
-pub use keyspace::inspect::is_live;
 pub use keyspace::large_values::AHEAD_BYTES;
 pub use keyspace::locked::string_parts::{StringType, StringView};
 pub use keyspace::locked::{Locked, Refusal};

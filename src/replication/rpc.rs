@@ -32,7 +32,6 @@ pub use tracking::FeedPosition;
 use std::sync::atomic::Ordering::Relaxed;
 
 use crate::engine::keyspace::flushdb::{Fixed, Marker};
-use crate::engine::replication::routing_table::NodeIndex;
 use crate::engine::{Locked, WriteBatch};
 use crate::node::Node;
 use crate::node::clients::message_bus::Bus;
@@ -87,12 +86,16 @@ fn serve(
             node.steering.slots.merge_maps(&maps);
             ClientMaps::reply(&slot_history::report(node), out);
         }
-        Request::Fingerprint(WatchedKey { key, is_local }) => {
-            locked.locks.lock_one(&key);
-            if locked.loads().request_header(&key).is_pending() {
-                return Some(key);
+        Request::Fingerprint(it) => match watch(locked, &it.key) {
+            Some(print) => Fingerprint::reply(&print, out),
+            None => return Some(it.key),
+        },
+        Request::RelayedFingerprint(key) => {
+            locked.database = key.database;
+            match watch(locked, &key.name) {
+                Some(print) => RelayedFingerprint::reply(&print, out),
+                None => return Some(key.name.as_ref().into()),
             }
-            Fingerprint::reply(&(watch(node, locked, &key, is_local) as i64), out);
         }
         Request::ConfirmReads(Raw(keys)) => {
             node.transactions.note_replica_use(node.mono_ms());
@@ -174,15 +177,11 @@ fn serve(
     None
 }
 
-/// The fingerprint for a peer's WATCH. A peer that cannot reach the seat of an ordinary key sends its EXEC through this
-/// node, so it needs a fingerprint that is valid on another node.
-fn watch(node: &Node, locked: &mut Locked<'_>, key: &[u8], is_local: bool) -> u64 {
-    let seat = node.routing().route(node.keyspace.partition_of(key)).seat;
-    if is_local || seat == Some(NodeIndex::ME) || node.keyspace.policies.load().is_strong(key) {
-        locked.fingerprints().watch(key)
-    } else {
-        locked.fingerprints().exact(key)
-    }
+/// The fingerprint for a peer's WATCH. `None`: the key must be loaded first.
+fn watch(locked: &mut Locked<'_>, key: &[u8]) -> Option<i64> {
+    locked.locks.lock_one(key);
+    let is_loaded = !locked.loads().request_header(key).is_pending();
+    is_loaded.then(|| locked.fingerprints().watch(key) as i64)
 }
 
 /// The form of a time for each actor. As a flush's *marker*, it says which versions the flush removes.

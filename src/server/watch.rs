@@ -1,4 +1,4 @@
-//! Updates a key's local copy before WATCH takes its fingerprint.
+//! Prepares a WATCH: finds the key's seat, and updates its copy before it takes the fingerprint.
 //!
 //! An unseated coordinator may lack acknowledged writes. EXEC reads them from the other owners, and would take them for
 //! a change since the WATCH. So it would the writes of a transaction that has the key's lock, although clients may
@@ -6,13 +6,19 @@
 
 use std::time::Duration;
 
+use super::retry::RETRY;
 use crate::engine::Locked;
+use crate::engine::replication::routing_table::NodeIndex;
 use crate::engine::transaction::lock_id;
+use crate::env::clock::sleep;
 use crate::node::Node;
 use crate::node::transaction::{Ticket, age, new_owner};
+use crate::protocol::transaction::Key;
 use crate::protocol::transaction::locks::Scope;
+use crate::replication::rpc::{RelayedFingerprint, RpcError};
 use crate::replication::transaction::is_seated;
 use crate::replication::{PendingReplies, Router};
+use crate::session::Quorum;
 use crate::types::{Database, MonoMs};
 use crate::worker::Worker;
 
@@ -27,6 +33,31 @@ pub(super) fn may_be_stale(node: &Node, database: Database, key: &[u8]) -> bool 
             .transactions
             .locks
             .is_leased(at, lock, MonoMs(node.mono_ms()))
+}
+
+/// Passes a peer's WATCH on to the seat, because a ticket is valid only at the node that has issued it. The peer may
+/// not reach the seat, or not know that it has moved. `None`: this node must answer, and has caught up for that.
+pub(super) async fn ask_seat(worker: &Worker, key: &Key) -> Option<Result<i64, RpcError>> {
+    let other_seat = || {
+        let routing = worker.node.routing();
+        let route = routing.route(worker.node.keyspace.partition_of(&key.name));
+        let seat = route.seat.filter(|it| *it != NodeIndex::ME)?;
+        Some(routing.node(seat)?.id)
+    };
+    if other_seat().is_none() {
+        catch_up(worker, key.database, &key.name).await;
+    }
+    let seat = other_seat()?;
+    let reply = worker.call(seat, &RelayedFingerprint::call(key)).await;
+    (reply != Err(RpcError::Unsupported)).then_some(reply)
+}
+
+/// Whether an EXEC that watches the key will wait until this node is seated, which ends the earlier tickets.
+fn is_about_to_be_seated(node: &Node, key: &[u8]) -> bool {
+    let (routing, at) = (node.routing(), node.keyspace.partition_of(key));
+    routing.seats.is_claiming(at)
+        && routing.can_decide(at)
+        && routing.guards_decisions(Quorum::default(), node.keyspace.policies.load().of(key))
 }
 
 /// A seat waits for the key's lock. Any other node reads the key from other owners, as before a write. If that takes
@@ -62,5 +93,8 @@ pub(super) async fn catch_up(worker: &Worker, database: Database, key: &[u8]) {
     if !pending.is_empty() {
         worker.want_fan_out();
         worker.settle(&mut pending, deadline).await;
+    }
+    while is_about_to_be_seated(node, key) && node.clock.now() < deadline {
+        sleep(RETRY).await;
     }
 }

@@ -191,6 +191,72 @@ fn a_watch_that_reaches_a_former_seat_sees_a_flushed_write() {
     });
 }
 
+/// Regression: the next seat had missed both writes, and its claim found the same versions as it had.
+#[test]
+fn a_watch_sees_writes_that_cancel_each_other_although_the_next_seat_has_missed_them() {
+    script(3, |cluster| async move {
+        cluster.wait_ms(HANDOVER_MS).await;
+        let key = key_of(&cluster, |owners| owners == [0, 1, 2]);
+        let [create, add, remove] =
+            ["SADD @ a", "SADD @ b", "SREM @ b"].map(|it| it.replace('@', &key));
+        assert_eq!(cluster.ask(0, &create).await, "1");
+        let mut watcher = cluster.connect(2);
+        assert_eq!(watcher.ask_all(&[&format!("WATCH {key}")]).await, ["OK"]);
+        cluster.cut(0, 1);
+        assert_eq!(cluster.ask_all(0, &[&add, &remove]).await, ["1", "1"]);
+        cluster.kill(0);
+        cluster.wait_ms(NOTICED_MS).await;
+        assert_eq!(watcher.ask_all(&["MULTI", &add, "EXEC"]).await[2], "(nil)");
+    });
+}
+
+/// Regression: the owner in between answered itself, and gave a missing key no ticket.
+#[test]
+fn a_node_that_cannot_reach_the_seat_watches_through_another_owner() {
+    script(3, |cluster| async move {
+        cluster.wait_ms(HANDOVER_MS).await;
+        for node in 0..3 {
+            assert_eq!(cluster.ask(node, "CONFIG SET peer.relay no").await, "OK");
+        }
+        let key = key_of(&cluster, |owners| owners == [0, 1, 2]);
+        cluster.cut(0, 2);
+        cluster.wait_ms(NOTICED_MS).await;
+        let mut watcher = cluster.connect(2);
+        let [watch, set] = ["WATCH @", "SET @ 1"].map(|it| it.replace('@', &key));
+        for (written, reply) in [("SET other 1", "[OK]"), (&set, "(nil)")] {
+            assert_eq!(cluster.ask(1, "FLUSHALL").await, "OK");
+            assert_eq!(watcher.ask_all(&[&watch]).await, ["OK"]);
+            assert_eq!(cluster.ask_all(1, &[written, "FLUSHALL"]).await, ["OK"; 2]);
+            assert_eq!(watcher.ask_all(&["MULTI", &set, "EXEC"]).await[2], reply);
+        }
+    });
+}
+
+/// Only a WATCH that spans a handover may abort its EXEC.
+#[test]
+fn a_handover_aborts_at_most_one_exec_of_a_client() {
+    script(3, |cluster| async move {
+        cluster.wait_ms(HANDOVER_MS).await;
+        let key = key_of(&cluster, |owners| owners == [0, 1, 2]);
+        cluster.set_round_trip(1, 2, 10);
+        let mut client = cluster.connect(1);
+        let [watch, push] = ["WATCH @", "RPUSH @ a"].map(|it| it.replace('@', &key));
+        let mut aborts = 0;
+        for round in 0..60 {
+            let order = match round {
+                10 => "RING DRAIN n0",
+                _ => "PING",
+            };
+            let requests = [watch.as_str(), "MULTI", &push, "EXEC"];
+            let (replies, _) =
+                tokio::join!(biased; client.ask_all(&requests), cluster.ask(0, order));
+            assert!(!replies[3].starts_with('-'), "{replies:?}");
+            aborts += u32::from(replies[3] == "(nil)");
+        }
+        assert!(aborts <= 1, "{aborts}");
+    });
+}
+
 /// Consumers on the seat and on two other nodes wait for a queue. `<key>` and `<node>` are replaced in the commands.
 fn consumers_take_turns(prepare: &'static str, push: &'static str, pop: &'static str) {
     script(3, move |cluster| async move {

@@ -63,6 +63,7 @@ use crate::engine::repair::gc::NodeFloors;
 use crate::engine::repair::hints::Handoff;
 use crate::engine::storage::wal::chains::Chains;
 use crate::engine::transaction::LedgerKeys;
+use crate::protocol::seat::Incumbency;
 use crate::types::{
     ActorIndex, Database, Hlc, KeyLocation, KeyRef, PartitionId, Token, WallMs, hash_tag, slot_of,
 };
@@ -151,9 +152,8 @@ pub struct Keyspace {
     pub chains: Arc<Chains>,
     /// The hybrid time that this node has last reported for a FLUSHDB marker.
     pub fixed_at: AtomicU64,
-    /// Counts the routing tables that have taken a seat from this node.
-    /// A WATCH of a missing key compares it, because another seat may have written that key meanwhile.
-    pub seat_losses: AtomicU64,
+    /// For each partition of a cluster, this node's hold on its seat, and on that of the zone.
+    pub incumbencies: ArcSwap<Vec<[Incumbency; 2]>>,
     /// For each partition, the time of the epoch under which this node serves strong keys in a cluster.
     pub strong_epochs: ArcSwap<Vec<Option<Hlc>>>,
     /// The cluster's policies, or none while a strong one is pending. No ordinary write reaches their strong keys.
@@ -212,7 +212,7 @@ impl Keyspace {
             flushed: ArcSwap::from_pointee(Vec::new()),
             chains: Arc::default(),
             fixed_at: AtomicU64::new(0),
-            seat_losses: AtomicU64::new(0),
+            incumbencies: ArcSwap::default(),
             strong_epochs: ArcSwap::default(),
             active_policies: ArcSwap::default(),
             policies: ArcSwap::from_pointee(Policies::default()),

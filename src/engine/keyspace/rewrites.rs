@@ -5,7 +5,7 @@
 //! keeps the fingerprint from before such writes. Losing an entry can abort a transaction, but never lets one pass.
 //!
 //! A *fingerprint* is a hash of a key's versions. WATCH takes it, and EXEC compares it. A missing key has a *ticket*
-//! instead (`watch_notes.rs`).
+//! instead, and so has a collection in a cluster (`watch_notes.rs`).
 //!
 //! For example, WATCH sees the fingerprint 5, and SADD of an existing member makes it 9. The *alias* `exact: 9, shown:
 //! 5` lets EXEC see 5. After a real write the fingerprint is no longer 9, so the alias does not apply, and EXEC fails.
@@ -17,8 +17,6 @@
 //! - Or the key is strong, and this node is seated. Every write then passes its `merge_deltas`, which ends the note. It
 //!   may have been replaced without knowing, so the note also ends with its epoch, which an EXEC confirms.
 
-use std::sync::atomic::Ordering::Relaxed;
-
 use super::inspect::{MISSING, is_as_it_was, is_live, new_ticket};
 use super::locked::Locked;
 use super::locked::views::Fingerprints;
@@ -26,6 +24,7 @@ use super::watch_notes::Note;
 use super::{Keyspace, Place};
 use crate::engine::repair::collection_sync::SyncView;
 use crate::engine::transaction::Copies;
+use crate::protocol::seat::Incumbency;
 use crate::types::{Hlc, WallMs};
 use crate::version::History;
 
@@ -72,24 +71,22 @@ impl Fingerprints<'_, '_> {
         if is_live(exact) && self.locked.collection_at(place, key).is_none() {
             return exact;
         }
-        // A claim compares only versions, so a later seat may have no trace of writes that have cancelled each other.
-        // A strong key therefore shows a random fingerprint for one epoch. No epoch has the time 0.
         let keyspace = self.locked.keyspace;
-        let is_bound =
-            keyspace.policies.load().is_strong(key) && !keyspace.strong_epochs.load().is_empty();
-        let epoch = is_bound.then(|| strong_epoch(keyspace, place).unwrap_or(Hlc(0)));
+        let incumbency = incumbency(keyspace, place);
+        // The note of a strong key ends with its epoch. No epoch has the time 0.
+        let is_strong = incumbency.is_some() && keyspace.policies.load().is_strong(key);
+        let epoch = is_strong.then(|| strong_epoch(keyspace, place).unwrap_or(Hlc(0)));
         // Other clients may watch the key already, so a valid note is kept.
-        let note = match valid_note(self.locked, place, exact) {
-            Some(note) if !is_bound || note.epoch.is_some() => Note { exact, ..note },
-            None if !is_bound && is_live(exact) => new_note(keyspace, exact, exact),
-            _ => Note {
-                epoch,
-                ..new_note(
-                    keyspace,
-                    new_ticket(self.locked.batch.sampler.bits()),
-                    exact,
-                )
-            },
+        let shown = match valid_note(self.locked, place, exact) {
+            Some(note) => note.shown,
+            None if incumbency.is_none() && is_live(exact) => exact,
+            None => new_ticket(self.locked.batch.sampler.bits()),
+        };
+        let note = Note {
+            shown,
+            exact,
+            incumbency,
+            epoch,
         };
         store_note(self.locked, place, note);
         note.shown
@@ -174,6 +171,11 @@ fn fingerprint_and_digest(locked: &mut Locked<'_>, place: Place, key: &[u8]) -> 
     Some((exact, locked.export(place, key).digest(actors.entries())?))
 }
 
+fn incumbency(keyspace: &Keyspace, place: Place) -> Option<[Incumbency; 2]> {
+    let all = keyspace.incumbencies.load();
+    all.get(usize::from(place.partition.0)).copied()
+}
+
 fn strong_epoch(keyspace: &Keyspace, place: Place) -> Option<Hlc> {
     let epochs = keyspace.strong_epochs.load();
     *epochs.get(usize::from(place.partition.0))?
@@ -229,21 +231,11 @@ fn valid_note(locked: &Locked<'_>, place: Place, exact: u64) -> Option<Note> {
         alias(locked, place).filter(|it| it.exact == exact)
     } else {
         // The tombstone must be the same one, or have been collected since.
-        ticket(locked, place)
-            .filter(|it| [it.exact, MISSING].contains(&exact))
-            .filter(|it| it.seat_losses == keyspace.seat_losses.load(Relaxed))
+        ticket(locked, place).filter(|it| [it.exact, MISSING].contains(&exact))
     };
-    note.filter(|it| it.epoch.is_none() || it.epoch == strong_epoch(keyspace, place))
+    note.filter(|it| it.incumbency == incumbency(keyspace, place))
+        .filter(|it| it.epoch.is_none() || it.epoch == strong_epoch(keyspace, place))
         .copied()
-}
-
-fn new_note(keyspace: &Keyspace, shown: u64, exact: u64) -> Note {
-    Note {
-        shown,
-        exact,
-        seat_losses: keyspace.seat_losses.load(Relaxed),
-        epoch: None,
-    }
 }
 
 fn store_note(locked: &mut Locked<'_>, place: Place, note: Note) {
@@ -257,21 +249,18 @@ fn store_note(locked: &mut Locked<'_>, place: Place, note: Note) {
     notes.insert(place.token, note, now, partitions);
 }
 
-/// Makes a collection show this fingerprint until its next write.
+/// Makes a collection whose alias has shown this fingerprint keep it until its next write.
 fn set_alias(locked: &mut Locked<'_>, key: &[u8], shown: u64) {
     let (exact, place) = (locked.fingerprints().exact(key), locked.locks.place(key));
-    if is_live(exact) {
-        let mut note = new_note(locked.keyspace, shown, exact);
-        // The fingerprint of a strong key still ends with its epoch.
-        let continued = alias(locked, place).filter(|it| it.shown == shown);
-        note.epoch = continued.and_then(|it| it.epoch);
-        store_note(locked, place, note);
+    let continued = alias(locked, place).filter(|it| it.shown == shown && is_live(exact));
+    if let Some(&note) = continued {
+        store_note(locked, place, Note { exact, ..note });
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{BeforeWrite, reveal_commit};
+    use super::{BeforeWrite, Incumbency, reveal_commit};
     use crate::engine::keyspace::fixture::Fixture;
     use crate::engine::keyspace::merge::{Absorbed, Incoming};
     use crate::engine::keyspace::policy::{Conflict, Policies};
@@ -320,7 +309,16 @@ mod tests {
         fixture.keyspace.policies.store(policies.clone().into());
         fixture.keyspace.active_policies.store(policies.into());
         set_epoch(&fixture, Some(Hlc(1)));
+        set_tenure(&fixture, Hlc(1));
         fixture
+    }
+
+    fn set_tenure(fixture: &Fixture, tenure_since: Hlc) {
+        let held = Incumbency {
+            tenure_since,
+            is_seated: true,
+        };
+        fixture.keyspace.incumbencies.store(vec![[held; 2]].into());
     }
 
     fn add(fixture: &mut Fixture, key: &[u8]) {
@@ -380,6 +378,22 @@ mod tests {
                 set_epoch(&fixture, Some(Hlc(2)));
                 assert_ne!(fixture.run(|keys| keys.fingerprints().of(key)), watched);
                 assert_ne!(fixture.run(|keys| keys.fingerprints().watch(key)), watched);
+            }
+        }
+    }
+
+    #[test]
+    fn the_watch_of_an_ordinary_key_lasts_as_long_as_the_tenure() {
+        for key in KEYS {
+            let mut fixture = seat("lww");
+            for tenure in 2..4 {
+                let watched = fixture.run(|keys| keys.fingerprints().watch(key));
+                set_epoch(&fixture, Some(Hlc(tenure)));
+                fixture.run(|keys| BeforeWrite::of(keys, key).changed_nothing(keys, key));
+                assert_eq!(fixture.run(|keys| keys.fingerprints().of(key)), watched);
+                set_tenure(&fixture, Hlc(tenure));
+                fixture.run(|keys| BeforeWrite::of(keys, key).changed_nothing(keys, key));
+                assert_ne!(fixture.run(|keys| keys.fingerprints().of(key)), watched);
             }
         }
     }

@@ -2,7 +2,8 @@
 //!
 //! A flush, an eviction or tombstone GC removes every trace of a key, which then looks as if it had never been written.
 //! So the seat gives each missing key that a client watches a random fingerprint, its *ticket*. Any write of the key
-//! removes that note. The note of a collection is its *alias* (`rewrites.rs`).
+//! removes that note. The note of a collection is its *alias* (`rewrites.rs`). In a cluster that shows a ticket too: a
+//! claim compares only versions, so the next seat may have no trace of writes that have cancelled each other.
 //!
 //! Invariant: without its note, a key shows its actual fingerprint, which is no ticket. So a lost note can abort a
 //! transaction, but never lets one pass.
@@ -13,6 +14,7 @@
 use std::collections::BTreeMap;
 
 use crate::engine::memory::memory_watch;
+use crate::protocol::seat::Incumbency;
 use crate::types::{Hlc, Token, WallMs};
 
 /// A node keeps at least the last this many tickets of a database, and as many aliases. The partitions have equal
@@ -32,8 +34,8 @@ pub(super) struct Note {
     pub(super) shown: u64,
     /// The actual fingerprint. The note applies only while the key has it, or once its dead record has been collected.
     pub(super) exact: u64,
-    /// How often this node had lost a seat by then. After another loss it may have missed a write, so a ticket is void.
-    pub(super) seat_losses: u64,
+    /// In a cluster, the note ends when this node's hold on the seat changes, because it may then miss a write.
+    pub(super) incumbency: Option<[Incumbency; 2]>,
     /// For a strong key in a cluster, the time of the only epoch in which the note is valid.
     pub(super) epoch: Option<Hlc>,
 }

@@ -52,6 +52,13 @@ pub struct Succession {
     pub tenure_since: Hlc,
 }
 
+/// A node's hold on a partition. If two of them are equal and seated, no other node was seated in between.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Incumbency {
+    pub tenure_since: Hlc,
+    pub is_seated: bool,
+}
+
 /// The owners of each partition, older layout first. Snapshots share it until the layouts change.
 pub(super) type Orders = Arc<Vec<Vec<NodeId>>>;
 
@@ -149,6 +156,13 @@ impl SeatMap {
     pub fn succession(&self, partition: PartitionId) -> Succession {
         self.entry(partition)
             .map_or_else(Succession::default, |entry| entry.succession)
+    }
+
+    pub fn incumbency(&self, partition: PartitionId) -> Incumbency {
+        Incumbency {
+            tenure_since: self.succession(partition).tenure_since,
+            is_seated: matches!(self.standing(partition), Standing::Seated { .. }),
+        }
     }
 
     /// The epoch under which this node may serve strong keys: it is seated, and its claim has met every majority.

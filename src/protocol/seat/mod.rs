@@ -91,7 +91,7 @@ pub use interface::{Effect, Input};
 pub use machine::Seats;
 #[cfg(test)]
 pub use machine::{HOLD_MS, RESEND_MS};
-pub use map::{SeatMap, Standing};
+pub use map::{Incumbency, SeatMap, Standing};
 pub use message::{Epoch, Message, Notice};
 pub use partitions::{MAX_PARTITIONS, Partitions};
 pub use rank::{Preferences, Reports};

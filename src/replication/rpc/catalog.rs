@@ -97,8 +97,10 @@ rpcs! {
     Attempts "attempts": () => Vec<TransactionId>, Batch;
     /// Counts the subscribers of each channel.
     Audience "audience": Vec<Box<[u8]>> => Vec<u64>, Batch;
-    /// Returns a key's fingerprint for WATCH.
+    /// Returns a key's fingerprint for WATCH. A receiver that does not coordinate the key asks its seat.
     Fingerprint "print": WatchedKey => i64, BatchOrTask;
+    /// That second request, which goes no further.
+    RelayedFingerprint "relayed-print": Key => i64, Task, ReleaseTen;
     /// Reports on writes whose seat has failed.
     Receipts "receipts": Inquiry => Vec<receipts::Report>, Task;
 

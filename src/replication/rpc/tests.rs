@@ -142,6 +142,8 @@ fn requests_have_the_bytes_of_earlier_releases() {
     assert!(
         matches!(check(&watch(true), &[b"print", b"k", b"zone"]), Request::Fingerprint(it) if it.is_local)
     );
+    let relayed = RelayedFingerprint::call(&Key::new(Database(2), b"k"));
+    check(&relayed, &[b"relayed-print", &[1, 2, 1, b'k']]);
     let deliveries = check(&Deliveries::call(&()), &[b"reached", b"deliveries"]);
     assert!(matches!(deliveries, Request::Deliveries(())));
     for (level, word) in [

@@ -19,6 +19,7 @@ use crate::node::clients::message_bus::Bus;
 use crate::node::control::turns;
 use crate::node::search;
 use crate::node::status::phases;
+use crate::protocol::transaction::Key;
 use crate::repair::gc::replication_barrier::Barrier;
 use crate::repair::partition_sync::superseded;
 use crate::repair::{RepairError, writers};
@@ -226,14 +227,29 @@ impl Forwarded {
                 let has_reached = Barrier(worker).has_reached(level, within).await;
                 rpc::Reached::reply(&has_reached.into(), out);
             }
-            Request::Fingerprint(it) => {
-                watch::catch_up(worker, forwarded.database, &it.key).await;
+            Request::Fingerprint(it) => Box::pin(self.watch(forwarded, &it.key, out)).await?,
+            Request::RelayedFingerprint(key) => {
+                watch::catch_up(worker, key.database, &key.name).await;
                 out.raw(&self.load_and_answer(forwarded).await);
             }
             Request::Count(Raw(bitmap)) => {
                 key_count::serve(node, forwarded.database, &bitmap, out).await;
             }
             _ => debug_assert!(false, "no handler"),
+        }
+        Ok(())
+    }
+
+    /// Serves a WATCH for which this node may not be the seat.
+    async fn watch(
+        &self,
+        forwarded: &ForwardedRequest,
+        key: &[u8],
+        out: &mut Reply<'_>,
+    ) -> Result<(), RpcError> {
+        match watch::ask_seat(&self.worker, &Key::new(forwarded.database, key)).await {
+            Some(print) => rpc::Fingerprint::reply(&print?, out),
+            None => out.raw(&self.load_and_answer(forwarded).await),
         }
         Ok(())
     }

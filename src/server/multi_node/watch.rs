@@ -1,7 +1,6 @@
 //! WATCH of keys for which this node is not seated.
 
 use super::{Subrequests, With, error, is_local};
-use crate::engine::is_live;
 use crate::engine::replication::routing_table::NodeIndex;
 use crate::env::clock::sleep;
 use crate::replication::rpc;
@@ -15,18 +14,6 @@ const NO_SEAT: &str = "CLUSTERDOWN no node that keeps this key can be reached; n
 
 /// The most keys in one round of requests. More would delay the worker's other clients.
 pub(super) const KEYS_AT_ONCE: usize = 256;
-
-/// How often WATCH asks again after an answer of a former seat. News of a move takes about one round trip.
-const FORMER_SEAT_TRIES: u32 = 20;
-
-/// Whether a node that has just lost the seat may have given this fingerprint, which then hides a write that a flush
-/// removes. A seat gives a missing key a ticket, which counts as live. The relay of an unreachable seat gives none.
-fn is_of_former_seat(sub: &Subrequests<'_>, key: &[u8], fingerprint: u64) -> bool {
-    let node = &sub.worker.node;
-    let routing = node.routing();
-    let route = routing.route(node.keyspace.partition_of(key));
-    !is_live(fingerprint) && routing.owners_up(route) == route.owners.len()
-}
 
 /// The request for a key's fingerprint. `None`: the key has no seat.
 fn seat_call(sub: &Subrequests<'_>, key: &[u8]) -> Option<(NodeIndex, rpc::Call<i64>)> {
@@ -59,7 +46,6 @@ async fn fingerprints(sub: &mut Subrequests<'_>, keys: &[(Database, &[u8])]) -> 
             catch_up(&sub.worker, database, key).await;
         }
     }
-    let mut tries = 0;
     loop {
         let missing = keys.iter().zip(&prints).filter(|(_, it)| it.is_none());
         let calls = missing.map(|((_, key), _)| seat_call(sub, key));
@@ -72,13 +58,9 @@ async fn fingerprints(sub: &mut Subrequests<'_>, keys: &[(Database, &[u8])]) -> 
         };
         let replies = sub.with([With::Database(database)]).rpcs(&calls).await;
         let mut is_over = sub.now() >= deadline;
-        tries += 1;
-        let may_wait = tries <= FORMER_SEAT_TRIES && !is_over;
-        let missing = keys.iter().zip(&mut prints).filter(|(_, it)| it.is_none());
-        for (((_, key), print), reply) in missing.zip(replies) {
-            if let Ok(reply) = reply
-                && !(may_wait && is_of_former_seat(sub, key, reply as u64))
-            {
+        let missing = prints.iter_mut().filter(|it| it.is_none());
+        for (print, reply) in missing.zip(replies) {
+            if let Ok(reply) = reply {
                 *print = Some(reply as u64);
                 // Cold keys take time, so the deadline does not apply while replies keep coming.
                 is_over = false;
