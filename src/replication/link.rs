@@ -66,7 +66,7 @@ pub struct ReplicaAnswer {
     pub(super) ahead: Option<Box<PeerHistory>>,
     /// The replica's promised epoch, if requested.
     pub(super) promised: Option<Epoch>,
-    /// The digest of a witness whose copy counts towards R.
+    /// The digest of a witness whose copy counts towards R, or of a large collection that has the requested versions.
     pub(super) digest: Option<u64>,
     /// Whether the answer counts towards R. "Not found" from a replica that has lost data does not.
     pub(super) counts: bool,

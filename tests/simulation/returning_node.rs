@@ -235,11 +235,10 @@ fn an_exec_without_writes_confirms_its_watched_keys() {
     });
 }
 
-/// Regression: the next seat had missed an add and its removal, which leave no trace in a sync. It found the add in
-/// the ledger, and merged it again.
-#[test]
-#[ignore = "CI: a few seconds"]
-fn a_successor_does_not_bring_back_what_a_transaction_has_added() {
+/// A transaction adds a member to a set of this size, and SREM removes it. The seat's successor misses both, which
+/// leave no trace in a sync, and finds the add in the ledger. It must finish that commit without bringing the member
+/// back.
+fn assert_successor_knows_removal(size: usize) {
     // The commit takes one round in one partition, and two phases otherwise.
     for has_one_partition in [true, false] {
         let run = || {
@@ -247,10 +246,9 @@ fn a_successor_does_not_bring_back_what_a_transaction_has_added() {
                 let tag = old_key(&cluster).await;
                 let other = key_of(&cluster, |owners| owners[0] == FALLBACK);
                 let other = if has_one_partition { &tag } else { &other };
-                let (add, remove) = (
-                    format!("SADD q{{{tag}}} job"),
-                    format!("SREM q{{{tag}}} job"),
-                );
+                let fill = format!("SADD q{{{tag}}} {}", numbered("m#", size));
+                assert_eq!(cluster.ask(SEAT, &fill).await, size.to_string());
+                let [add, remove] = ["SADD", "SREM"].map(|it| format!("{it} q{{{tag}}} job"));
                 let round = ["MULTI", &add, &format!("SET {other} new"), "EXEC", &remove];
                 let mut client = cluster.connect(SEAT);
                 for is_last in [false, false, true] {
@@ -267,7 +265,10 @@ fn a_successor_does_not_bring_back_what_a_transaction_has_added() {
                         .await;
                     cluster.wait_ms(50).await;
                 }
-                cluster.ask(OWNERS[0], &remove).await
+                let removed = cluster.ask(OWNERS[0], &remove).await;
+                let pop = cluster.ask(OWNERS[0], &format!("SPOP q{{{tag}}}")).await;
+                assert!(pop.starts_with('m'), "{has_one_partition}: {pop}");
+                removed
             })
         };
         let replies = both(Bug::SuccessorMergesUnread, run);
@@ -275,33 +276,18 @@ fn a_successor_does_not_bring_back_what_a_transaction_has_added() {
     }
 }
 
-/// Regression: the successor waited for a large collection's history, which no repair brings if the versions are equal.
-/// It never finished the old seat's commit, so the key stayed locked.
 #[test]
 #[ignore = "CI: a few seconds"]
-fn a_successor_finishes_a_commit_on_a_large_collection() {
-    for has_one_partition in [true, false] {
-        script(5, move |cluster| async move {
-            let tag = old_key(&cluster).await;
-            let other = key_of(&cluster, |owners| owners[0] == FALLBACK);
-            let other = if has_one_partition { &tag } else { &other };
-            let fill = format!("SADD q{{{tag}}} {}", numbered("m#", 1_500));
-            assert_eq!(cluster.ask(SEAT, &fill).await, "1500");
-            let [add, remove] = ["SADD", "SREM"].map(|it| format!("{it} q{{{tag}}} job"));
-            let round = ["MULTI", &add, &format!("SET {other} new"), "EXEC", &remove];
-            let mut client = cluster.connect(SEAT);
-            for is_last in [false, false, true] {
-                if is_last {
-                    cluster.deafen(SEAT, OWNERS[0]);
-                }
-                assert_eq!(client.ask_all(&round).await[4], "1");
-            }
-            cluster.kill(SEAT);
-            cluster.wait_ms(NOTICED_MS).await;
-            let pop = cluster.ask(OWNERS[0], &format!("SPOP q{{{tag}}}")).await;
-            assert!(!pop.starts_with('-'), "{has_one_partition}: {pop}");
-        });
-    }
+fn a_successor_does_not_bring_back_what_a_transaction_has_added() {
+    assert_successor_knows_removal(1);
+}
+
+/// Regression: no repair brings a large collection's history if the versions are equal. The successor first waited for
+/// it, so that the key stayed locked, and then did without it.
+#[test]
+#[ignore = "second tier: slow"]
+fn nor_does_it_in_a_large_collection() {
+    assert_successor_knows_removal(1_500);
 }
 
 /// Regression: no partition of the absent node had a seat. So the others opened the keys of its transaction without a

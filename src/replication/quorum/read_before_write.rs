@@ -21,6 +21,7 @@ use smallvec::SmallVec;
 use super::counter::{OpenReads, ReadCounter, Respondent};
 use crate::engine::replication::routing_table::NodeIndex;
 use crate::engine::{Locked, Place};
+use crate::membership::Capability;
 use crate::node::control::seat_lease::LEASE_US;
 use crate::node::transaction::Ticket;
 use crate::protocol::seat::{Epoch, SeatMap};
@@ -144,7 +145,8 @@ pub struct ReadBeforeWrite {
     pub(in crate::replication) epoch: Option<Epoch>,
     /// Copies that have seen more than this node's.
     pub(in crate::replication) ahead: Vec<PeerHistory>,
-    /// Owners answer even if their versions are equal. No repair may then bring the history that they report.
+    /// Owners answer even if their versions are equal. One of the previous release does not say that they are, so this
+    /// node may never get the history that it reports.
     pub(in crate::replication) wants_copies: bool,
 }
 
@@ -169,7 +171,7 @@ impl ReadBeforeWrite {
         }
     }
 
-    /// Makes the owners send their copies, which they do only if the digests differ.
+    /// Makes the owners send their copies even if their versions are equal. They recognise the inverted digest.
     pub(in crate::replication) fn ask_for_copies(&mut self) {
         (self.digest, self.wants_copies) = (!self.digest, true);
     }
@@ -255,7 +257,9 @@ impl ReadBeforeWrite {
         }
         self.ahead.retain_mut(|copy| !copy.poll_caught_up(plane));
         let is_requested = |copy: &PeerHistory| copy.since_us.is_none();
-        let gives_up = self.wants_copies && self.ahead.iter().all(is_requested);
+        let gives_up = self.wants_copies
+            && !plane.routing.supports(Capability::ReleaseTen)
+            && self.ahead.iter().all(is_requested);
         self.ahead.is_empty() || gives_up || timed_out
     }
 

@@ -1,10 +1,12 @@
 //! Read repair of large collections.
 //!
 //! A replica answers with the collection's causal history, not its elements. The missing writes are usually in flight
-//! already, so the read waits for them. If they do not arrive, it requests a repair.
+//! already, so the read waits for them. If they do not arrive, it requests a repair. No repair brings the history of
+//! equal versions, so a coordinator that has asked for that joins it to its own.
 
-use crate::engine::Place;
+use crate::engine::{Locked, Place, WriteBatch};
 use crate::node::repair::anti_entropy::Demand;
+use crate::record::collection::delta::Delta;
 use crate::replication::data_plane::DataPlane;
 use crate::types::Database;
 use crate::types::threshold::Threshold;
@@ -28,6 +30,23 @@ pub struct PeerHistory {
 }
 
 impl PeerHistory {
+    /// Joins the history to that of the local copy, if that has the replica's `digest`. With the same versions, this is
+    /// the merge of both copies. If it does not happen, [`Self::poll_caught_up`] keeps the read waiting.
+    pub(super) fn join_if_equal(&self, plane: &DataPlane, digest: u64, batch: &mut WriteBatch) {
+        let (node, place, key) = (&plane.node, self.place, &*self.key);
+        let mut locked = Locked::new(&node.keyspace, self.database, node.clock.wall(), batch);
+        if locked.locks.lock_unless_stuck(place.partition).is_err()
+            || locked.export(place, key).digest(&plane.actors) != Some(digest)
+        {
+            return;
+        }
+        let (history, cells) = (self.history.clone(), Vec::new());
+        let delta = Delta { history, cells };
+        if let Err(error) = locked.replica().take_delta((place, key), delta) {
+            tracing::error!(%error, "failed to merge a replica's history");
+        }
+    }
+
     /// Whether the local copy has caught up. Requests a repair if that takes too long.
     pub(in crate::replication) fn poll_caught_up(&mut self, plane: &DataPlane) -> bool {
         let node = &plane.node;

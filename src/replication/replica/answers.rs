@@ -41,7 +41,7 @@ pub(super) struct Answers {
     locked: Vec<u64>,
     /// Long floors, encoded as changes to those that the peer has been sent before.
     pub(super) floor_changes: Vec<u8>,
-    /// The encoded answers of `put_witness`.
+    /// The encoded digests of `attach_digest`.
     digests: Vec<u8>,
     /// The encoded markers of FLUSHDB and FLUSHALL, if the peer has not been sent them yet.
     pub(super) markers: Vec<u8>,
@@ -113,13 +113,18 @@ impl Answers {
     /// Answers with this node's own digest, or with the bitmap for a batch of reads. `None`: its copy does not count.
     pub(super) fn put_witness(&mut self, digest: Option<u64>) {
         if let Some(digest) = digest {
-            if self.digests.is_empty() {
-                // The frame's other requests probably want digests too.
-                self.digests.reserve(2 * self.body.capacity());
-            }
-            put_digest(&mut self.digests, self.number, digest);
+            self.attach_digest(digest);
         }
         self.put_equal();
+    }
+
+    /// Attaches this node's digest to the next answer.
+    pub(super) fn attach_digest(&mut self, digest: u64) {
+        if self.digests.is_empty() {
+            // The frame's other requests probably want digests too.
+            self.digests.reserve(2 * self.body.capacity());
+        }
+        put_digest(&mut self.digests, self.number, digest);
     }
 
     pub(super) fn encode(&self, header: &Header, stamp: Option<[u8; 8]>, out: &mut Vec<u8>) {

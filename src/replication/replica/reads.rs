@@ -375,11 +375,13 @@ impl Served {
         if digest == Some(item.digest) {
             return answers.put_equal();
         }
-        self.answer_with_copy(plane, keys, item, has_lost_data, answers);
+        // With an inverted digest, the coordinator asks for the history of equal versions.
+        let equal = digest.filter(|it| *it == !item.digest && !has_lost_data);
+        self.answer_with_copy(plane, keys, item, has_lost_data, equal, answers);
     }
 
     /// Answers a digest that differs. A replica that has lost data sends no floor, which would make its lost versions
-    /// look deleted.
+    /// look deleted. `equal` is the digest of this node's versions, if the coordinator has the same ones.
     #[cold]
     fn answer_with_copy(
         &mut self,
@@ -387,6 +389,7 @@ impl Served {
         keys: &Locked<'_>,
         item: &ReadItem<'_>,
         has_lost_data: bool,
+        equal: Option<u64>,
         answers: &mut Answers,
     ) {
         let copy = copy_of(keys, item);
@@ -404,6 +407,9 @@ impl Served {
             answers.floors.push((answers.number, floor));
         }
         self.add_markers(plane, answers);
+        if let (DigestReply::History, Some(digest)) = (copy.reply, equal) {
+            answers.attach_digest(digest);
+        }
         answers.put_record(copy.reply, &entry_of(item, &copy.record));
     }
 

@@ -20,6 +20,7 @@ use crate::engine::repair::collection_sync::SyncView;
 use crate::engine::replication::routing_table::NodeIndex;
 use crate::engine::transaction::select;
 use crate::engine::{Locked, Place};
+use crate::membership::Capability;
 use crate::node::replication::repeats::may_repeat;
 use crate::protocol::receipts::Repeat;
 use crate::protocol::seat::Standing;
@@ -271,8 +272,10 @@ impl Router<'_> {
                 self.plane.routing.overlapping_reads(),
             );
             let mut read = self.read_of_owners(keys, place, name, reads, None);
-            // Of a large collection an owner sends only the history, which a repair brings only if the versions differ.
-            if !SyncView(keys).is_large(place, name) {
+            // The history of a large collection is of no use from an owner of the previous release.
+            if self.plane.routing.supports(Capability::ReleaseTen)
+                || !SyncView(keys).is_large(place, name)
+            {
                 read.ask_for_copies();
             }
             has_asked |= self.start_read(read);
