@@ -334,7 +334,7 @@ impl DataPlane {
                 let is_unawaited = may_wait && link.pace.is_unawaited(batch.last, bytes);
                 // A receipt is the reply of a forwarded write. It travels ahead of the write's operations.
                 if !batch.receipts.is_empty() {
-                    link.push_receipts(header, batch.last, &mut batch.receipts);
+                    link.push_receipts(header, batch);
                 }
                 let marks = Marks {
                     stamps: &stamps,

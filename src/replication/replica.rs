@@ -384,7 +384,7 @@ impl Served {
             // The objection may concern any operation that has arrived.
             self.early.spoil(self.taken);
         }
-        self.acknowledge_receipts(&ack);
+        self.acknowledge_receipts(&ack, &plane.node.routing().seats);
         let flags = flags.unwrap_or_default().into_iter().flatten();
         let uptime = uptime_for_lease(&plane.node, &ack);
         let offer = plane.offer_to(peer).encode();

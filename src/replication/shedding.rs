@@ -27,6 +27,7 @@ impl DataPlane {
         // The receipts must not arrive without their writes. The link still uses up the operations' numbers, and marks
         // them as given up, so that no quorum counts them.
         batch.receipts.clear();
+        batch.decided.clear();
         self.links.get_mut(to).skip_ops(batch.last, count);
         list_missed(to, &self.routing, &[ops], &mut self.refused);
     }

@@ -22,6 +22,7 @@ use super::shared_entries::{LargeEntry, SharedEntries};
 use crate::engine::AHEAD_BYTES;
 use crate::engine::keyspace::Place;
 use crate::engine::storage::wal::batch::Shape;
+use crate::protocol::seat::Epoch;
 use crate::store::log::{
     EntryKind, append_delta, append_delta_head, append_opaque, append_opaque_head, append_record,
     append_record_head,
@@ -55,6 +56,8 @@ pub struct Batch {
     large: Vec<LargeEntry>,
     /// The encoded receipts of the forwarded writes among the operations.
     pub receipts: Vec<u8>,
+    /// For each partition in which some of those writes decide, the epoch of the first.
+    pub decided: Vec<(PartitionId, Epoch)>,
     /// The bytes of keys and data in repairs. They are not new writes, so the lag between zones leaves them out.
     pub repair_bytes: usize,
     /// The number of queued operations.

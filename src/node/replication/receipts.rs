@@ -22,8 +22,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use parking_lot::Mutex;
 
 use crate::protocol::receipts::{Holding, NO_REPLY, Receipt, Report, RequestId};
+use crate::protocol::seat::{Epoch, SeatMap};
 use crate::types::threshold::Threshold;
-use crate::types::{Actor, Database, NodeId};
+use crate::types::{Actor, Database, NodeId, PartitionId};
 
 /// The memory of one inbox. A failed seat sends no more, so this needs to cover only the writes that were in flight.
 const INBOX_BYTES: usize = 1 << 20;
@@ -47,6 +48,8 @@ pub struct ReceiptGroup {
     pub layout: u64,
     /// What this node's copy of the writes proves.
     pub holding: Holding,
+    /// The epochs under which its writes have decided. This node must have promised those when it acknowledges them.
+    pub decided: Vec<(PartitionId, Epoch)>,
     /// The encoded receipts.
     pub receipts: Vec<u8>,
     /// For each operation: the database (1 byte), the key's length (7) and the key.
@@ -73,7 +76,8 @@ impl ReceiptGroup {
     }
 
     fn bytes(&self) -> usize {
-        size_of::<Self>() + self.receipts.capacity() + self.keys.capacity()
+        let decided = size_of_val(self.decided.as_slice());
+        size_of::<Self>() + decided + self.receipts.capacity() + self.keys.capacity()
     }
 }
 
@@ -118,14 +122,15 @@ impl Inbox {
     ///
     /// With `has_objection`, the acknowledgement reports a refusal, a shadowed write or another seat. That may concern
     /// any unacknowledged group, so all of them become `Holding::Trace` instead.
-    pub fn acknowledge(&mut self, number: u64, has_objection: bool) {
+    pub fn acknowledge(&mut self, number: u64, has_objection: bool, seats: &SeatMap) {
         let count = self.groups.len();
         // Take the oldest unacknowledged group. Once there is none, the index is past the end.
         while let Some(group) = self.groups.get_mut(count - self.unacknowledged)
             && (has_objection || group.last <= number)
         {
             self.unacknowledged -= 1;
-            if has_objection {
+            let is_superseded = |(at, epoch): &(PartitionId, Epoch)| seats.promised(*at) != *epoch;
+            if has_objection || group.decided.iter().any(is_superseded) {
                 group.holding = Holding::Trace;
             } else if group.holding == Holding::Pending {
                 group.holding = Holding::Clean;
@@ -311,10 +316,10 @@ mod tests {
         for number in 1..=3 {
             inbox.lock().store(group(number));
         }
-        inbox.lock().acknowledge(1, false);
+        inbox.lock().acknowledge(1, false, &SeatMap::default());
         assert_eq!(holdings(), [2, 1, 1, 0]);
-        inbox.lock().acknowledge(2, true);
-        inbox.lock().acknowledge(3, false);
+        inbox.lock().acknowledge(2, true, &SeatMap::default());
+        inbox.lock().acknowledge(3, false, &SeatMap::default());
         inbox.lock().store(group(4));
         inbox.lock().close(20);
         assert_eq!(holdings(), [2, 3, 3, 3]);
@@ -341,7 +346,7 @@ mod tests {
         for number in 1..=2_000 {
             inbox.lock().store(group(number));
         }
-        inbox.lock().acknowledge(2_000, false);
+        inbox.lock().acknowledge(2_000, false, &SeatMap::default());
         assert_eq!(report(&receipts, 2_000).holding, Holding::Clean);
         assert_eq!(receipts.keys_of(&[id(1), id(2_000)]), None);
         let keys = receipts.keys_of(&[id(2_000)]).unwrap();

@@ -1,7 +1,8 @@
 //! Wire format of seat epochs.
 //!
 //! Epochs travel as frame extensions: with writes to a replica that has not promised them yet, in acknowledgements of
-//! writes from a non-seat, and in answers to an unseated coordinator. None is sent while every partition has its seat.
+//! writes from a non-seat, and in answers to an unseated coordinator. None of those is sent while every partition has
+//! its seat. Epochs also go with the receipts of writes that decide.
 //!
 //! ```text
 //!   frame                 tag   field
@@ -9,6 +10,7 @@
 //!                          2    empty: requests an acknowledgement after the receiver's fsync
 //!                          3    empty: nothing waits for the acknowledgement before that
 //!                          4    empty: nothing waits for the acknowledgement at all (`pairing.rs`)
+//!   receipts               1    decided: entries, the epochs under which the writes have decided
 //!   ack                    1    notices: entries, the sender's promised epochs for the written partitions
 //!                          2    shadowed: count, numbers of shadowed operations
 //!                          3    empty: the sender may have lost data or promises
@@ -46,6 +48,8 @@ pub(in crate::replication) const DISK: u64 = 2;
 pub(in crate::replication) const ONLY_FSYNC: u64 = 3;
 /// On apply frames: the receiver holds its acknowledgement until it is hurried.
 pub(in crate::replication) const UNAWAITED: u64 = 4;
+/// On frames of receipts: the sender's epochs, for the partitions in which their writes have decided.
+pub(in crate::replication) const DECIDED: u64 = 1;
 /// On acknowledgements: the replica's promised epochs, for partitions whose seat the writer does not hold.
 pub(super) const NOTICES: u64 = 1;
 /// On acknowledgements: the operations that a sibling shadows.
@@ -66,7 +70,7 @@ pub(in crate::replication) const UNHEARD: u64 = 2;
 /// On answers to reads: the keys that a transaction has locked at this seat. Sent only if all members support
 /// transactions.
 pub(in crate::replication) const LOCKED: u64 = 4;
-/// On answers to reads: a witness's digests, each after its request's number, in the order of the answers.
+/// On answers to reads: the replica's own digests, each after its request's number, in the order of the answers.
 pub(in crate::replication) const DIGESTS: u64 = 6;
 
 /// An epoch for each of some partitions.
@@ -88,7 +92,7 @@ fn take_epoch(reader: &mut Reader<'_>) -> Result<Epoch, Malformed> {
 }
 
 /// Encodes stamps or notices, which must be sorted by partition.
-pub(super) fn put_epochs(epochs: &[(PartitionId, Epoch)]) -> Vec<u8> {
+pub(in crate::replication) fn put_epochs(epochs: &[(PartitionId, Epoch)]) -> Vec<u8> {
     let mut out = Vec::with_capacity(4 + epochs.len() * 28);
     put_varint(&mut out, epochs.len() as u64);
     for (partition, epoch) in epochs {

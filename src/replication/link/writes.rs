@@ -16,12 +16,13 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::{DeliveryStatus, Link, Shadowed};
+use crate::engine::replication::outbox::Batch;
 use crate::engine::replication::shared_entries::SharedEntries;
 use crate::node::replication::zone_lag::LinkGauge;
 use crate::peer::{FrameKind, Header, Parsed};
 use crate::replication::codec;
-use crate::replication::codec::epochs::{ABSTAINS, DISKLESS};
-use crate::replication::codec::framing::{Marks, encode_apply, find_operation, put_frame};
+use crate::replication::codec::epochs::{ABSTAINS, DECIDED, DISKLESS, put_epochs};
+use crate::replication::codec::framing::{Marks, encode_apply, find_operation, put_extended};
 use crate::replication::codec::operations::{Acknowledged, announce_actors};
 use crate::types::Actor;
 use crate::types::injected::{Bug, inject};
@@ -132,16 +133,25 @@ impl Link {
         });
     }
 
-    /// Sends the receipts of the next group, which ends with operation `last`. They are not retained.
-    pub fn push_receipts(&mut self, header: &Header, last: u64, receipts: &mut Vec<u8>) {
+    /// Sends the receipts of the next group. They are not retained.
+    pub fn push_receipts(&mut self, header: &Header, batch: &mut Batch) {
         if self.up {
-            put_frame(header, FrameKind::RECEIPTS, &mut self.out, |out| {
-                codec::put_numbers(out, &[last]);
-                out.extend_from_slice(receipts);
-            });
+            let epochs = (!batch.decided.is_empty()).then(|| put_epochs(&batch.decided));
+            let field = epochs.as_deref().map(|it| (DECIDED, it));
+            put_extended(
+                header,
+                FrameKind::RECEIPTS,
+                field.as_slice(),
+                &mut self.out,
+                |out| {
+                    codec::put_numbers(out, &[batch.last]);
+                    out.extend_from_slice(&batch.receipts);
+                },
+            );
         }
-        receipts.clear();
-        receipts.shrink_to(SPARE_BYTES_MAX);
+        batch.decided.clear();
+        batch.receipts.clear();
+        batch.receipts.shrink_to(SPARE_BYTES_MAX);
     }
 
     /// Gives up a group of operations without sending it.

@@ -15,7 +15,9 @@ use super::{PendingReplies, SavedSession, Settled, Span, Waits};
 use crate::engine::WriteBatch;
 use crate::engine::replication::routing_table::NodeIndex;
 use crate::engine::transaction::own_actor;
+use crate::membership::Capability;
 use crate::protocol::receipts::{NO_REPLY, Receipt, Repeat, RequestId};
+use crate::protocol::seat::Epoch;
 use crate::replication::data_plane::DataPlane;
 use crate::types::{Hlc, PartitionId};
 
@@ -105,11 +107,25 @@ impl PendingReplies {
             && !self.awaits_messages()
             && copies.iter().all(|one| one.shares.is_none());
         let w = if is_final { wanted.w } else { NO_REPLY };
+        // A write carries no epoch, so an owner could take it for one of a later claim. Another seat may have decided
+        // in between. The receipt of a decision therefore counts only at an owner that has promised its epoch.
+        let routing = &outbox.routing;
+        let decided = (wanted.decision)
+            .filter(|_| routing.supports(Capability::ReleaseTen))
+            .and_then(|it| {
+                let (hlc, node) = (it.claim, routing.node(NodeIndex::ME)?.id);
+                Some((it.partition, Epoch { hlc, node }))
+            });
         for (to, last) in copies.iter().flat_map(|one| &one.sent) {
             let batch = outbox.batch(*to);
             // A node is listed once for each partition. Only its last operation gets the receipt.
             if batch.last == *last {
                 Receipt { id, w, reply }.encode(&mut batch.receipts);
+                if let Some(decided) = decided
+                    && let Err(at) = batch.decided.binary_search_by_key(&decided.0, |it| it.0)
+                {
+                    batch.decided.insert(at, decided);
+                }
             }
         }
     }

@@ -15,7 +15,9 @@ use super::Served;
 use crate::node::replication::receipts::{Inbox, ReceiptGroup};
 use crate::peer::Parsed;
 use crate::protocol::receipts::Holding;
+use crate::protocol::seat::SeatMap;
 use crate::replication::codec::Malformed;
+use crate::replication::codec::epochs::{DECIDED, take_epochs};
 use crate::replication::codec::operations::Acknowledged;
 use crate::version::wire::Reader;
 
@@ -36,6 +38,8 @@ impl Collector {
         let (mut reader, group) = (Reader::new(frame.body), &mut self.group);
         (group.last, group.layout) = (reader.varint()?, frame.header.layout);
         group.holding = Holding::Pending;
+        let decided = frame.extensions.get(DECIDED);
+        group.decided = decided.map_or(Ok(Vec::new()), take_epochs)?;
         group.receipts.extend_from_slice(reader.rest());
         Ok(())
     }
@@ -78,14 +82,16 @@ impl Served {
     }
 
     /// Marks the acknowledged groups as clean, unless `ack` reports a refusal, a shadowed write or another seat.
-    pub(super) fn acknowledge_receipts(&mut self, ack: &Acknowledged) {
+    pub(super) fn acknowledge_receipts(&mut self, ack: &Acknowledged, seats: &SeatMap) {
         let has_objection = ack.has_objection();
         // The objection may concern the part of the open group that has arrived.
         if has_objection && self.receipts.is_open() {
             self.receipts.group.holding = Holding::Trace;
         }
         if let Some(inbox) = &self.receipts.inbox {
-            inbox.lock().acknowledge(ack.committed, has_objection);
+            inbox
+                .lock()
+                .acknowledge(ack.committed, has_objection, seats);
         }
     }
 }

@@ -6,6 +6,7 @@
 use super::*;
 use crate::commands::elsewhere::{Elsewhere as _, Routed};
 use crate::engine::Place;
+use crate::protocol::receipts::{Holding, RequestId};
 use crate::protocol::seat::Epoch;
 use crate::replication::codec::epochs::Epochs;
 use crate::replication::codec::framing::{Awaits, Marks};
@@ -13,8 +14,8 @@ use crate::replication::codec::operations::{Acknowledged, stamps};
 use crate::replication::link::in_flight::{Answered, ReplyBytes};
 use crate::replication::pipeline::Settled;
 use crate::store::log::{append_delta, append_record_head};
-use crate::types::KeyLocation;
 use crate::types::injected::{Bug, inject_bug};
+use crate::types::{Actor, KeyLocation};
 
 fn numbers(replies: &[String]) -> Vec<i64> {
     let number = |reply: &String| {
@@ -332,6 +333,46 @@ fn a_superseded_seat_is_unseated_before_its_write_is_acknowledged() {
     let reply = world.run(0, &["INCR", &key]);
     assert_eq!(reply, ":1\r\n");
     assert!(!world.is_seated(0, &key));
+}
+
+/// Regression: the owner took a delayed decision for one of the seat's later claim, and confirmed its reply.
+#[test]
+fn the_receipt_of_a_decision_counts_only_in_its_epoch() {
+    for (is_replaced, expected) in [(false, Holding::Clean), (true, Holding::Trace)] {
+        let mut world = World::seated();
+        let key = world.key_of(0);
+        let [_, heir, third] = world.owners(&key);
+        let (origin, number) = (7, 1);
+        let (request, to) = (RequestId { origin, number }, index(0, third));
+        let (mut pending, mut reply) = (PendingReplies::default(), Vec::new());
+        let seat = &mut world.peers[0];
+        // This connection stalls.
+        seat.plane.connected(to);
+        seat.execute(&["SET", &key, "v", "NX"], Some(&mut pending), &mut reply);
+        pending.issue_receipt(&mut seat.write_batch, 0, request, &reply);
+        seat.plane.flush(&mut seat.write_batch);
+        let delayed = std::mem::take(&mut seat.plane.links.get_mut(to).out);
+        if is_replaced {
+            world.isolate(0);
+            world.detect(0, false);
+            world.pass_time(1_200);
+            assert!(world.is_seated(heir, &key));
+            world.heal();
+            world.detect(0, true);
+            world.pass_time(2_000);
+            assert!(world.is_seated(0, &key));
+        }
+        let owner = &mut world.peers[third];
+        let inbox = owner.node.replication.receipts.open((id(0), Actor(1)), 0);
+        owner.served[0] = Served::of(id(0)).with_inbox(inbox);
+        owner.serve(0, &delayed);
+        let (receipts, layout) = (
+            &owner.node.replication.receipts,
+            owner.node.routing().written,
+        );
+        let reports = receipts.report(&[request], id(0), 0, layout);
+        assert_eq!(reports[0].holding, expected);
+    }
 }
 
 /// The options of a forwarded command.
