@@ -171,6 +171,41 @@ fn keys_of_seat(cluster: &Cluster) -> impl Iterator<Item = String> {
     keys.filter(move |key| cluster.owners(key)[0] == SEAT)
 }
 
+/// Gives each line of [`STRANDED`] a key, and stores its content.
+async fn store_cases(cluster: &Cluster) -> Vec<(String, Vec<&'static str>)> {
+    cluster.wait_ms(HANDOVER_MS).await;
+    let lines = STRANDED.trim().lines();
+    let lines = lines.map(|line| line.split('|').map(str::trim).collect::<Vec<_>>());
+    let cases: Vec<_> = keys_of_seat(cluster).zip(lines).collect();
+    for (key, case) in &cases {
+        assert!(!run(cluster, OTHER, case[0], key).await.starts_with('-'));
+    }
+    warm_up(cluster).await;
+    cases
+}
+
+/// Tombstones make the floors rise. An idle seat would also ask its peers before it edits a value.
+async fn warm_up(cluster: &Cluster) {
+    let tag = keys_of_seat(cluster).next().unwrap();
+    for _ in 0..50 {
+        run(cluster, SEAT, "APPEND {$}a x;DEL {$}a", &tag).await;
+        cluster.wait_ms(80).await;
+    }
+}
+
+/// Cuts the seat off, and has it begin these writes, which all fail.
+async fn strand(cluster: &Rc<Cluster>, writes: impl Iterator<Item = (&String, &'static str)>) {
+    cluster.part(&[SEAT]);
+    let writes = writes.map(|(key, write)| {
+        let (cluster, key) = (Rc::clone(cluster), key.clone());
+        spawn_local(async move { run(&cluster, SEAT, write, &key).await })
+    });
+    for write in writes.collect::<Vec<_>>() {
+        let reply = write.await.unwrap();
+        assert!(reply.starts_with("-UNCERTAIN"), "{reply}");
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Outage {
     nodes: u8,
@@ -184,27 +219,8 @@ struct Outage {
 fn revived_by(outage: Outage) -> Vec<String> {
     script(outage.nodes, async move |cluster| {
         let cluster = Rc::new(cluster);
-        cluster.wait_ms(HANDOVER_MS).await;
-        let lines = STRANDED.trim().lines();
-        let lines = lines.map(|line| line.split('|').map(str::trim).collect::<Vec<_>>());
-        let cases: Vec<_> = keys_of_seat(&cluster).zip(lines).collect();
-        for (key, case) in &cases {
-            assert!(!run(&cluster, OTHER, case[0], key).await.starts_with('-'));
-        }
-        // Tombstones make the floors rise. An idle seat would also ask its peers before it edits a value.
-        for _ in 0..50 {
-            run(&cluster, SEAT, "APPEND {$}a x;DEL {$}a", &cases[0].0).await;
-            cluster.wait_ms(80).await;
-        }
-        cluster.part(&[SEAT]);
-        let writes = cases.iter().map(|(key, case)| {
-            let (cluster, key, write) = (Rc::clone(&cluster), key.clone(), case[1]);
-            spawn_local(async move { run(&cluster, SEAT, write, &key).await })
-        });
-        for write in writes.collect::<Vec<_>>() {
-            let reply = write.await.unwrap();
-            assert!(reply.starts_with("-UNCERTAIN"), "{reply}");
-        }
+        let cases = store_cases(&cluster).await;
+        strand(&cluster, cases.iter().map(|(key, case)| (key, case[1]))).await;
         for (key, case) in &cases {
             let reply = run(&cluster, OTHER, case[2], key).await;
             assert!(!reply.starts_with('-'), "{case:?}: {reply}");
@@ -312,6 +328,45 @@ fn only_the_tombstones_of_older_keys_wait_for_a_failed_seat() {
         cluster.heal();
         cluster.wait_ms(20_000).await;
         assert!(collected().all(|count| count >= 2));
+    });
+}
+
+/// Regression: the next seat had written the string in an earlier outage. If it wrote the string again before the
+/// delete, the tombstone passed for that of a new key, and was collected.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_tombstone_waits_for_a_failed_seat_whoever_has_written_the_string() {
+    script(3, async |cluster| {
+        let removals = [
+            "SET $ 5;DEL $",
+            "INCR $;DEL $",
+            "APPEND $ 5;DEL $",
+            "EXPIRE $ 999;DEL $",
+            "SET $ 5 XX;DEL $",
+            "MULTI;SET $ 5;INCR $x;INCR $y;EXEC;DEL $",
+        ];
+        let cluster = Rc::new(cluster);
+        let keys: Vec<String> = keys_of_seat(&cluster).take(removals.len()).collect();
+        cluster.part(&[SEAT]);
+        cluster.wait_ms(NOTICED_MS).await;
+        for key in &keys {
+            assert_eq!(run(&cluster, OTHER, "SET $ 1000", key).await, "OK");
+        }
+        cluster.heal();
+        cluster.wait_ms(NOTICED_MS).await;
+        warm_up(&cluster).await;
+        strand(&cluster, keys.iter().map(|key| (key, "APPEND $ 1"))).await;
+        for (key, removal) in keys.iter().zip(removals) {
+            assert_eq!(run(&cluster, OTHER, removal, key).await, "1");
+        }
+        cluster.wait_ms(12_000).await;
+        cluster.heal();
+        cluster.wait_ms(2 * NOTICED_MS).await;
+        let mut shown = Vec::new();
+        for key in &keys {
+            shown.push(run(&cluster, SEAT, "GET $", key).await);
+        }
+        assert_eq!(shown, removals.map(|_| "(nil)"));
     });
 }
 

@@ -203,8 +203,11 @@ impl Locked<'_> {
 
     fn mint_as(&mut self, kind: WriteKind, place: Place, key: &[u8], history: &History) -> Mint {
         let author = Author::of(self.entry_at(place, key));
-        let extend = self.may_extend(place, key, author);
-        mint(history, self.keyspace.actor(), self.tick_as(kind), extend)
+        let actor = self.keyspace.actor();
+        let own_last = history.top(actor).filter(|_| history.len() == 1);
+        let extend = self.may_extend(place, key, author)
+            && !own_last.is_some_and(|it| self.watermarks().is_inherited(place, it));
+        mint(history, actor, self.tick_as(kind), extend)
     }
 
     /// Replaces all local versions with one.
@@ -220,10 +223,8 @@ impl Locked<'_> {
             new.stamp = self.backdated;
         }
         // In a cache, the tombstone of a key with a TTL gets a second version, its *mark* (`eviction/marks.rs`). The
-        // fast paths can store only one. Nor do they provide for the stranded writes of an earlier seat.
-        if new.value.is_none()
-            && (self.needs_mark(place, key) || self.watermarks().doubted_epoch(place).is_some())
-        {
+        // fast paths can store only one.
+        if new.value.is_none() && self.needs_mark(place, key) {
             return self.overwrite_general(place, key, new);
         }
         if self.fits_simple_record(place, key)? {
@@ -298,7 +299,8 @@ impl Locked<'_> {
         let Peek::Simple(Simple { dot, .. }) = record::peek(found.record())? else {
             return Ok(false);
         };
-        let is_ours = dot.actor == keyspace.actor();
+        let is_ours =
+            dot.actor == keyspace.actor() && !self.watermarks().is_inherited(place, dot.hlc);
         Ok(is_ours && self.may_extend(place, key, Author::of(Some(found))))
     }
 
@@ -338,14 +340,7 @@ impl Locked<'_> {
             KeyRemovals::of(self, place, key).note_string(&record);
         }
         let string_versions = record.sibling_count();
-        let mut mint = self.mint_for(place, key, record.history());
-        if new.value.is_none()
-            && string_versions > 0
-            && self.watermarks().doubted_epoch(place) > Some(record.history().last())
-        {
-            // An interval of its own marks the tombstone as inherited, even if this actor also wrote the old value.
-            mint.interval_from = mint.dot.hlc;
-        }
+        let mint = self.mint_for(place, key, record.history());
         let old_dots = dots(&record);
         match new.value {
             // A collection needs no tombstone: its history alone supersedes the elements.

@@ -91,6 +91,13 @@ impl Watermarks<'_, '_> {
         (is_in_doubt && !is_injected(Bug::StrandedWriteRevives))
             .then(|| view.seats.promised(place.partition).hlc)
     }
+
+    /// Whether an earlier seat may hold a stranded write of a string that this actor last wrote at this time. The next
+    /// write then begins an interval of its own, which marks the string's later tombstone as inherited.
+    #[inline]
+    pub fn is_inherited(&self, place: Place, written: Hlc) -> bool {
+        self.doubted_epoch(place) > Some(written)
+    }
 }
 
 /// Selects what to remember of one removal.

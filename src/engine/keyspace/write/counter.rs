@@ -52,7 +52,8 @@ impl<'r> Found<'r> {
         let is_live = simple.value.is_some() && simple.expiry.is_none_or(|at| locked.now < at);
         let is_fast = is_live
             && locked.may_extend(place, key, Author::of(Some(found)))
-            && simple.dot.actor == locked.keyspace.actor();
+            && simple.dot.actor == locked.keyspace.actor()
+            && !locked.watermarks().is_inherited(place, simple.dot.hlc);
         if is_fast {
             return Ok(Self::Ours(simple));
         }
