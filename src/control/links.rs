@@ -31,6 +31,7 @@ use crate::peer::{
 };
 use crate::protocol::cluster_time::TOLERANCE_US;
 use crate::types::{MonoMs, NodeId};
+use crate::worker::inbox::ShownTime;
 use crate::worker::net::dead::{Opener, Watch};
 use crate::worker::net::fault_injection::{until_receive_cut, until_send_cut, until_sent};
 pub use crate::worker::net::path::local_of;
@@ -532,6 +533,9 @@ fn note_clocks(
     ClientLease(node).heard(from, clocks.uptime_us, answers_probe);
     let asked = probes::time_in(frame.body).filter(|_| answers_probe);
     let shown = clocks.shown?;
+    if let ShownTime::Confirmed(time) = shown.time {
+        node.others.note_time(from, time, MonoMs(node.mono_ms()));
+    }
     (asked.is_some() || ahead_ms? > TOLERANCE_US / 1_000).then_some(Event::Clocks {
         from,
         shown,

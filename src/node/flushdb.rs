@@ -1,17 +1,46 @@
 //! A node's part in FLUSHDB and FLUSHALL. `engine::keyspace::flushdb` explains the rounds and the markers.
+//!
+//! A seat that is cut off accepts writes until it notices, and those can carry what their keys held, as APPEND and INCR
+//! do. So a flush waits until an absent member must have noticed, and covers its writes up to then.
 
 use std::sync::atomic::Ordering;
 
 use crate::engine::Locked;
-use crate::engine::keyspace::flushdb::{Fixed, Marker, flush_below};
+use crate::engine::keyspace::flushdb::{Fixed, Marker, are_all_strong, flush_below};
 use crate::engine::replication::routing_table::NodeIndex;
 use crate::engine::storage::wal::commit::LOG_FAILED;
 use crate::node::Node;
 use crate::protocol::transaction::flush::Bounds;
-use crate::types::{Database, Hlc, PartitionId};
+use crate::types::{Database, Hlc, NodeId, PartitionId, WallMs};
 use crate::version::Floor;
 
+/// A node notices a cut within this time of its last contact. An idle one takes about 1.4 s.
+const UNNOTICED_MS: u64 = 2_000;
+
+/// How much the clock of an absent member may lose in that time.
+const DRIFT_MS: u64 = 100;
+
 impl Node {
+    /// Whether a flush must wait, because an absent member may not have noticed its absence yet.
+    pub fn awaits_absent_writers(&self) -> bool {
+        let (routing, now_ms) = (self.routing(), self.mono_ms());
+        let mut absent = routing.absent_members().map(|it| self.others.of(it.id));
+        // A member whose frames still arrive has had the same time since it was marked down.
+        let is_recent = absent.any(|it| {
+            it.shown
+                .is_some_and(|(_, at)| now_ms < at.min(it.since).0 + UNNOTICED_MS + DRIFT_MS)
+        });
+        // The writes of a strong key cannot be stranded.
+        is_recent && !are_all_strong(&self.keyspace.policies.load())
+    }
+
+    /// The time up to which an absent member may have written unawares, as far as its clock has certainly passed that.
+    fn unnoticed_until(&self, member: NodeId) -> Option<Hlc> {
+        let (time, at) = self.others.of(member).shown?;
+        let passed_ms = self.mono_ms().saturating_sub(at.0 + DRIFT_MS);
+        Some(Hlc::from_wall(WallMs(time.0 + passed_ms.min(UNNOTICED_MS))))
+    }
+
     /// The first round: reads this node's latest timestamps with all partitions locked.
     pub fn fix(&self, locked: &mut Locked<'_>) -> Fixed {
         locked.locks.lock_all();
@@ -21,9 +50,15 @@ impl Node {
         let actors = self.keyspace.actors.lock();
         let routing = self.routing();
         // Index 0 is this node. The time 0 means that nothing has been received from the peer.
-        let peers = (1..routing.nodes.len() as u16)
-            .filter_map(|it| self.heartbeats.incarnation(NodeIndex(it)))
-            .filter(|(_, hlc)| *hlc > Hlc(0));
+        let peers = (0..).map(NodeIndex).zip(&routing.nodes).skip(1);
+        let peers = peers.filter_map(|(index, peer)| {
+            let (actor, heard) = self.heartbeats.incarnation(index)?;
+            let absent = (!peer.reachable).then_some(peer.id);
+            let unnoticed = absent.and_then(|it| self.unnoticed_until(it));
+            // No bound may pass this node's clock, because strong keys apply the greatest one to all actors.
+            let bound = heard.max(unnoticed.unwrap_or_default().min(last));
+            (heard > Hlc(0)).then_some((actor, bound))
+        });
         let me = actors.actor(self.keyspace.actor());
         let own = me.map(|actor| (actor, last));
         let named: Vec<_> = own.into_iter().chain(peers).collect();

@@ -370,6 +370,54 @@ fn a_tombstone_waits_for_a_failed_seat_whoever_has_written_the_string() {
     });
 }
 
+/// Regression: the marker ended at the seat's last contact, so its failed writes returned with the flushed content.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_failed_write_brings_no_flushed_content_back() {
+    for flush in ["FLUSHALL", "MULTI;FLUSHALL;EXEC"] {
+        script(3, async move |cluster| {
+            let cluster = Rc::new(cluster);
+            let cases = store_cases(&cluster).await;
+            let writes = cases.iter().map(|(key, case)| (key, case[1]));
+            tokio::join!(strand(&cluster, writes), async {
+                let reply = run(&cluster, OTHER, flush, "").await;
+                assert!(["OK", "[OK]"].contains(&&*reply), "{reply}");
+            });
+            cluster.heal();
+            cluster.wait_ms(2 * NOTICED_MS).await;
+            assert_eq!(cluster.ask(SEAT, "KEYS k*").await, "[]");
+        });
+    }
+}
+
+/// An idle seat notices a cut later than the others. A flush must cover every increment that it accepts until then.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_late_increment_brings_no_flushed_total_back() {
+    for idle_ms in [0, 900] {
+        script(3, async move |cluster| {
+            cluster.wait_ms(HANDOVER_MS).await;
+            let key = keys_of_seat(&cluster).next().unwrap();
+            assert_eq!(run(&cluster, SEAT, "INCRBY $ 1000", &key).await, "1000");
+            cluster.part(&[SEAT]);
+            let flush = async { assert_eq!(cluster.ask(OTHER, "FLUSHALL").await, "OK") };
+            tokio::join!(flush, async {
+                cluster.wait_ms(idle_ms).await;
+                for _ in 0..3 {
+                    assert!(run(&cluster, SEAT, "INCR $", &key).await.starts_with('-'));
+                }
+            });
+            cluster.heal();
+            cluster.wait_ms(2 * NOTICED_MS).await;
+            assert_eq!(
+                run(&cluster, SEAT, "GET $", &key).await,
+                "(nil)",
+                "{idle_ms}"
+            );
+        });
+    }
+}
+
 /// The other side of a split acknowledges its writes, so no removal may take them unseen.
 #[test]
 #[ignore = "CI: a few seconds"]

@@ -203,10 +203,14 @@ fn a_flush_removes_the_last_strong_write_of_a_dead_seat() {
         let body = async move |cluster: Cluster| {
             let [seat, deaf, witness] = strong_owners(&cluster, prefix).await;
             inject_bug(bug);
-            disconnect(&cluster, seat, deaf).await;
+            // A marker covers the first seconds after the last contact anyway.
+            cluster.part(&[deaf]);
+            cluster.wait_ms(NOTICED_MS).await;
             assert_eq!(cluster.ask(seat, "SET s:a old").await, "OK");
+            cluster.reset(deaf, witness);
             cluster.kill(seat);
             cluster.kill(witness);
+            cluster.heal_link(deaf, witness);
             cluster.start(witness);
             cluster.wait_ms(NOTICED_MS).await;
             let replies = ask(&cluster, deaf, "GET s:a;FLUSHALL;GET s:a").await;

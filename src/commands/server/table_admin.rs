@@ -123,7 +123,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
         semantics: Semantics::NodeWide,
         divergence: differs(
-            "An unreachable member is flushed only up to its last contact. Its later writes survive.",
+            "An unreachable member is flushed up to 2 s after its last contact. Later writes survive.",
         ),
         plan: Plan::Broadcast(Broadcast::FlushDb),
         traits: &[Trait::Audited],
@@ -142,7 +142,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
         semantics: Semantics::NodeWide,
         divergence: differs(
-            "An unreachable member is flushed only up to its last contact. Its later writes survive.",
+            "An unreachable member is flushed up to 2 s after its last contact. Later writes survive.",
         ),
         plan: Plan::Broadcast(Broadcast::FlushAll),
         traits: &[Trait::Audited],

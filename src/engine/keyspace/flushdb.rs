@@ -42,7 +42,8 @@ use reclaim::Emptied;
 /// One member's reply in the first round.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fixed {
-    /// The member's own clock, and the last time received from each peer's current incarnation.
+    /// The member's own clock, and the last time received from each peer's current incarnation. For an absent peer it
+    /// is the time at which that must have noticed its absence.
     pub named: Vec<(Actor, Hlc)>,
     /// All other known actors, such as earlier incarnations. Each has the member's own clock, which is above all that
     /// the member has received from it.
@@ -76,21 +77,24 @@ pub fn joined(replies: &[Fixed]) -> Marker {
     marker.into_iter().collect()
 }
 
+/// Whether every key is strong.
+pub fn are_all_strong(policies: &Policies) -> bool {
+    // The empty key has the policy of all keys that match no longer prefix.
+    policies.is_strong(b"") && policies.iter().all(|(_, it)| it.strong)
+}
+
 /// The marker of a flush that has locked all partitions. With strong keys, the members are a majority of the owners.
 ///
-/// An unreachable member's writes count up to the last that was received from it. Its later ones are concurrent with
-/// the flush and survive. But no write of a strong key may survive, so such keys widen the marker.
+/// An unreachable member's writes count until it must have noticed its absence. Its later ones are concurrent with the
+/// flush and survive. But no write of a strong key may survive, so such keys widen the marker.
 pub fn marker_of(all: &[Bounds], policies: &Policies) -> Marker {
     let fixed = all.iter().map(|it| Fixed {
         named: it.named.clone(),
         others: it.others.clone(),
     });
     let mut marker = joined(&fixed.collect::<Vec<_>>());
-    // The empty key has the policy of all keys that match no longer prefix.
-    let are_all_strong = policies.is_strong(b"") && policies.iter().all(|(_, it)| it.strong);
-    if are_all_strong {
-        // All keys are strong, so one time serves for all actors. A later write needs a majority, which gives it a
-        // later time.
+    if are_all_strong(policies) {
+        // One time serves for all actors. A later write needs a majority, which gives it a later time.
         let last = marker.iter().map(|(_, at)| *at).max().unwrap_or_default();
         marker.iter_mut().for_each(|(_, at)| *at = last);
     } else if policies.has_strong() {

@@ -1,4 +1,4 @@
-//! The observed state of peers, for operators.
+//! The observed state of peers, for operators and for flushes.
 //!
 //! It covers what routing does not need: how long a peer has been up or down, its clock skew, its layout, and why it
 //! refuses connections. Times use the monotonic clock, because the wall clock may be set back.
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use crate::engine::replication::routing_table::RoutingTable;
 use crate::membership::TOO_OLD;
-use crate::types::{MonoMs, NodeId};
+use crate::types::{MonoMs, NodeId, WallMs};
 
 /// Clock samples kept per peer. With gossip every second, they span ten to thirty seconds.
 const CLOCK_SAMPLES: usize = 8;
@@ -40,6 +40,8 @@ pub struct Noticed {
     pub refusal: Option<String>,
     /// When its last control frame arrived, or 0 if none has.
     pub heard: MonoMs,
+    /// The last confirmed time that it has shown, and when that arrived.
+    pub shown: Option<(WallMs, MonoMs)>,
     /// Its reachability in the latest routing table. `None` until a table lists the peer.
     reachable: Option<bool>,
     /// The reachability that readiness uses until the last change has lasted for `STEADY_MS`.
@@ -145,6 +147,11 @@ impl Others {
                 noticed.ahead_ms.pop_front();
             }
         }
+    }
+
+    /// Records the confirmed time in a peer's frame.
+    pub fn note_time(&self, from: NodeId, time: WallMs, now: MonoMs) {
+        self.all.lock().entry(from).or_default().shown = Some((time, now));
     }
 
     /// Drops the clock offsets, after this node's time has moved.

@@ -17,7 +17,7 @@ wire_struct!(Flush { databases, marker });
 /// One member's upper bounds on the writes that it holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bounds {
-    /// The member's own clock, and the last time received from each peer's current incarnation.
+    /// The member's own clock, and a time for each peer's current incarnation, as in `Fixed::named`.
     pub named: Vec<(Actor, Hlc)>,
     /// All other actors that it knows, with its own clock.
     pub others: Vec<(Actor, Hlc)>,

@@ -36,6 +36,9 @@ impl Attempt {
     }
 
     async fn lock_all_partitions(&mut self) -> Result<(), AttemptOutcome> {
+        if self.worker.node.awaits_absent_writers() {
+            return Err(self.postpone_flush(TransactionError::Unanswered));
+        }
         self.locked = self.worker.node.keyspace.partition_ids().collect();
         let steps = self.locked.iter().map(|at| (*at, Step::LockPartition));
         failure(&self.send(steps.collect()).await).map_or(Ok(()), Err)
@@ -51,11 +54,16 @@ impl Attempt {
         (self.flush, self.approach) = (Some(quorum), Approach::TwoPhases);
         let members = self.worker.refreshed().members().up;
         if let Err(error) = quorum.check(&self.worker.node.routing(), &members) {
-            self.failed_partitions = self.worker.node.keyspace.partition_ids().collect();
-            self.setback = Setback::Fault;
-            return Err(AttemptOutcome::Restart(error));
+            return Err(self.postpone_flush(error));
         }
         self.lock_all_partitions().await
+    }
+
+    /// Ends an attempt that has locked nothing, because a member is absent.
+    fn postpone_flush(&mut self, error: TransactionError) -> AttemptOutcome {
+        self.failed_partitions = self.worker.node.keyspace.partition_ids().collect();
+        self.setback = Setback::Fault;
+        AttemptOutcome::Restart(error)
     }
 
     /// Commits the plan together with a flush of these databases. The attempt has locked all partitions.
