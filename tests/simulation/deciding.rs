@@ -165,6 +165,34 @@ fn a_pop_with_four_owners_loses_nothing_when_another_node_fails() {
     pops_lose_nothing(4, |config| config.cluster.n = 4);
 }
 
+/// Only the owners know that the seat is beyond the split, so another node asks them until its time is up.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn a_refusal_keeps_its_reason_if_the_last_attempt_gets_no_answer() {
+    override_settings(Some(|config| config.cluster.n = 4));
+    deployment(5, 1, |cluster| async move {
+        cluster.wait_ms(SETTLE_MS).await;
+        let key = key_of(&cluster, |owners| !owners.contains(&0));
+        assert_eq!(
+            last(&cluster, 0, &key, "QUORUM W 4; RPUSH @ job").await,
+            "1"
+        );
+        cluster.part(&cluster.owners(&key)[..2]);
+        cluster.wait_ms(NOTICED_MS).await;
+        let pop = async || last(&cluster, 0, &key, "QUORUM TIMEOUT 400; LPOP @").await;
+        let delay_answers = async {
+            // This is between two attempts.
+            cluster.wait_ms(290).await;
+            (1..5).for_each(|peer| cluster.deafen(peer, 0));
+        };
+        let (reply, ()) = tokio::join!(pop(), delay_answers);
+        assert!(is_refusal(&reply), "{reply}");
+        let reply = pop().await;
+        assert!(reply.contains("did not answer in time"), "{reply}");
+    });
+    override_settings(None);
+}
+
 /// Regression: INCR of a counter at 1,000,000 replied 1.
 #[test]
 #[ignore = "CI: a few seconds"]

@@ -296,7 +296,7 @@ async fn run(running: &mut Running, mut jobs: Vec<Queued>, mut approach: Approac
     let (mut error, mut is_sloppy) = (TransactionError::Contended, false);
     // Until it has split for a wait or met a fault, a batch waits only briefly for locks.
     let (mut is_patient, mut conflicts) = (false, 0);
-    let mut pause = RETRY;
+    let (mut pause, mut is_retry) = (RETRY, false);
     let mut is_strong = jobs.iter().any(|queued| queued.quorums.is_strong);
     loop {
         let began = node.clock.now();
@@ -335,7 +335,7 @@ async fn run(running: &mut Running, mut jobs: Vec<Queued>, mut approach: Approac
         );
         let failed = &attempt.failed_partitions;
         let have_majorities = || failed.iter().all(|at| node.routing().reaches_majority(*at));
-        error = match outcome {
+        let failure = match outcome {
             AttemptOutcome::Committed(_) => return,
             AttemptOutcome::Refused(_) | AttemptOutcome::Restart(_)
                 if is_strong && !have_majorities() =>
@@ -353,7 +353,13 @@ async fn run(running: &mut Running, mut jobs: Vec<Queued>, mut approach: Approac
             }
             AttemptOutcome::Refused(error) | AttemptOutcome::Restart(error) => error,
         };
-        let reason = Restart::of(&error, !attempt.has_failed_harmlessly());
+        let reason = Restart::of(&failure, !attempt.has_failed_harmlessly());
+        // A last attempt can be too short for any answer. The earlier ones then know why the time is up.
+        let is_cut_short =
+            std::mem::replace(&mut is_retry, true) && 2 * left_ms < request_timeout_ms;
+        if !(is_cut_short && failure == TransactionError::Unanswered) {
+            error = failure;
+        }
         node.transactions.stats.count_restart(reason, jobs.len());
         let took_ms = (node.clock.now() - began).as_millis() as u64;
         let most_ms = LEASE_MAX_MS.max(2 * attempt.running.as_millis() as u64);
