@@ -334,24 +334,8 @@ async fn run(running: &mut Running, mut jobs: Vec<Queued>, mut approach: Approac
             "an attempt has ended"
         );
         let failed = &attempt.failed_partitions;
-        let have_majorities = || failed.iter().all(|at| node.routing().reaches_majority(*at));
-        let failure = match outcome {
-            AttemptOutcome::Committed(_) => return,
-            AttemptOutcome::Refused(_) | AttemptOutcome::Restart(_)
-                if is_strong && !have_majorities() =>
-            {
-                return refuse(running, jobs, &TransactionError::NoMajority);
-            }
-            AttemptOutcome::InDoubt => {
-                let error = in_doubt(node, &terms);
-                return jobs
-                    .into_iter()
-                    .for_each(|queued| queued.finish(Finish::Failed(error.clone())));
-            }
-            AttemptOutcome::Refused(error) if !is_transient_refusal(node, &error, failed, r, w) => {
-                return refuse(running, jobs, &error);
-            }
-            AttemptOutcome::Refused(error) | AttemptOutcome::Restart(error) => error,
+        let Some(failure) = end_if_final(running, &mut jobs, outcome, &terms, failed) else {
+            return;
         };
         let reason = Restart::of(&failure, !attempt.has_failed_harmlessly());
         // A last attempt can be too short for any answer. The earlier ones then know why the time is up.
@@ -399,6 +383,39 @@ async fn run(running: &mut Running, mut jobs: Vec<Queued>, mut approach: Approac
             }
         }
     }
+}
+
+/// Ends the jobs if no further attempt can change the outcome. Otherwise returns why this one has failed.
+fn end_if_final(
+    running: &Running,
+    jobs: &mut Vec<Queued>,
+    outcome: AttemptOutcome,
+    terms: &Terms,
+    failed: &BTreeSet<PartitionId>,
+) -> Option<TransactionError> {
+    let node = &running.worker.node;
+    let have_majorities = || failed.iter().all(|at| node.routing().reaches_majority(*at));
+    match outcome {
+        AttemptOutcome::Committed(_) => {}
+        AttemptOutcome::Refused(_) | AttemptOutcome::Restart(_)
+            if terms.is_strong && !have_majorities() =>
+        {
+            refuse(running, std::mem::take(jobs), &TransactionError::NoMajority);
+        }
+        AttemptOutcome::InDoubt => {
+            let error = in_doubt(node, terms);
+            for queued in jobs.drain(..) {
+                queued.finish(Finish::Failed(error.clone()));
+            }
+        }
+        AttemptOutcome::Refused(error)
+            if !is_transient_refusal(node, &error, failed, terms.r, terms.w) =>
+        {
+            refuse(running, std::mem::take(jobs), &error);
+        }
+        AttemptOutcome::Refused(error) | AttemptOutcome::Restart(error) => return Some(error),
+    }
+    None
 }
 
 /// Fails the jobs that may not begin another attempt. Those whose time is up get the last `error`.
