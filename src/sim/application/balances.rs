@@ -33,12 +33,15 @@ fn is_intact(balance: &str) -> bool {
 
 async fn step(run: &Run, node: Host) {
     let [key, other] = [(); 2].map(|()| format!("balance:{}", run.below(KEYS)));
-    let (command, is_right): (String, fn(&str) -> bool) = match run.below(6) {
+    let (command, is_right): (String, fn(&str) -> bool) = match run.below(8) {
         0 => (format!("SET {key} 0 NX"), |reply| reply == "(nil)"),
         1 => (format!("MSETNX {key} 0 {other} 0"), |reply| reply == "0"),
         2 => (format!("GET {key}"), is_intact),
         3 => (format!("GETSET {key} {OPENING}"), is_intact),
-        4 => (eval(DEPOSIT, &format!("1 {key}")), |_| true),
+        // These two merge, so the rules of decisions do not protect them.
+        4 => (format!("INCRBY {key} 5"), is_intact),
+        5 => (format!("GETEX {key} PERSIST"), is_intact),
+        6 => (eval(DEPOSIT, &format!("1 {key}")), |_| true),
         _ => (eval(DEPOSIT, &format!("2 {key} {other}")), |_| true),
     };
     let response = run.send(node, &command).await;
