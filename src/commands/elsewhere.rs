@@ -47,7 +47,8 @@ pub enum Before {
 /// The router that dispatch calls before and after a command.
 pub trait Elsewhere {
     /// Decides where a command runs. Called before anything is locked.
-    fn route(&mut self, session: &Session, command: &'static Command, argv: Argv<'_>) -> Routed;
+    fn route(&mut self, session: &mut Session, command: &'static Command, argv: Argv<'_>)
+    -> Routed;
 
     /// Like `route`, for EXEC and its queued commands.
     fn route_exec(&mut self, session: &Session) -> Routed;
@@ -103,7 +104,7 @@ pub trait Elsewhere {
 pub enum Alone {}
 
 impl Elsewhere for Alone {
-    fn route(&mut self, _: &Session, _: &'static Command, _: Argv<'_>) -> Routed {
+    fn route(&mut self, _: &mut Session, _: &'static Command, _: Argv<'_>) -> Routed {
         match *self {}
     }
 

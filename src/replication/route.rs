@@ -146,6 +146,24 @@ impl<'a> Router<'a> {
         chooser.choose(&mut self.command.places)
     }
 
+    /// Ends the session's WATCH if the current command may show an older copy of an ordinary key than WATCH saw.
+    #[cold]
+    fn check_watch_sources(&self, path: &Path, session: &mut Session) {
+        let (places, routing) = (&self.command.places, &self.plane.routing);
+        if places.consistency != Consistency::Quorum {
+            return;
+        }
+        for &partition in &places.partitions {
+            let node = match path {
+                Path::InPlace | Path::Forward(_) => places.to,
+                Path::Split(_) => routing.route(partition).seat,
+                _ => return,
+            };
+            let node = node.and_then(|it| routing.node(it));
+            session.check_watch_source(partition, node.map(|it| it.id));
+        }
+    }
+
     /// Acts on a path. A request that is about to start can still be held up by its pipeline, or by missing replicas.
     #[inline]
     fn follow(&mut self, path: Path, session: &Session, request: &RoutedRequest<'_>) -> Routed {
@@ -257,12 +275,20 @@ impl<'a> Router<'a> {
 }
 
 impl Elsewhere for Router<'_> {
-    fn route(&mut self, session: &Session, command: &'static Command, argv: Argv<'_>) -> Routed {
+    fn route(
+        &mut self,
+        session: &mut Session,
+        command: &'static Command,
+        argv: Argv<'_>,
+    ) -> Routed {
         if self.attempt.was_refused {
             atomicity::note_refused_script(self.plane, session, command, argv);
         }
         let request = RoutedRequest::Command(command, argv);
         let path = self.begin(session, &request);
+        if !session.watched.is_empty() {
+            self.check_watch_sources(&path, session);
+        }
         self.follow(path, session, &request)
     }
 

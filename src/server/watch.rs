@@ -49,6 +49,10 @@ pub(super) async fn ask_seat(worker: &Worker, key: &Key) -> Option<Result<i64, R
     }
     let seat = other_seat()?;
     let reply = worker.call(seat, &RelayedFingerprint::call(key)).await;
+    if reply.is_ok() {
+        // The peer reads the key at this node, and must find what the seat has shown.
+        catch_up(worker, key.database, &key.name).await;
+    }
     (reply != Err(RpcError::Unsupported)).then_some(reply)
 }
 

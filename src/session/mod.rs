@@ -13,6 +13,7 @@ mod script_move;
 mod timing;
 mod tracker;
 mod turn;
+mod watch_sources;
 mod write_window;
 
 use std::collections::BTreeSet;
@@ -32,6 +33,7 @@ pub use timing::{Timing, Unanswered};
 pub use tracker::{Tracker, TrackingMode};
 pub use turn::Turn;
 
+use self::watch_sources::WatchSources;
 use crate::resp::{OwnedArgv, Protocol};
 use crate::types::{Database, NodeId};
 pub use crate::types::{Reads, Writes};
@@ -155,6 +157,7 @@ pub struct Session {
     pub queue: Option<Queue>,
     /// `WATCHed` keys.
     pub watched: Vec<Watched>,
+    watch_sources: WatchSources,
     /// Channels subscribed to.
     pub channels: BTreeSet<Bytes>,
     /// Patterns subscribed to.
@@ -238,6 +241,7 @@ impl Session {
             login: Login::default(),
             queue: None,
             watched: Vec::new(),
+            watch_sources: WatchSources::default(),
             channels: BTreeSet::new(),
             patterns: BTreeSet::new(),
             shard_channels: BTreeSet::new(),

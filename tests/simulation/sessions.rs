@@ -232,6 +232,31 @@ fn a_node_that_cannot_reach_the_seat_watches_through_another_owner() {
     });
 }
 
+/// Regression: after a split, the read came from owners that lacked the write which WATCH had seen, and EXEC succeeded.
+#[test]
+fn a_read_at_another_node_than_the_watch_aborts_the_exec() {
+    script(3, |cluster| async move {
+        cluster.wait_ms(HANDOVER_MS).await;
+        let key = key_of(&cluster, |owners| owners == [0, 1, 2]);
+        let [watch, get, set] = ["WATCH @", "GET @", "SET @ 1"].map(|it| it.replace('@', &key));
+        let exec = ["MULTI", &get, "EXEC"];
+        assert_eq!(cluster.ask(0, &set).await, "OK");
+        let [mut at_seat, mut elsewhere, mut silent] = [0, 2, 2].map(|it| cluster.connect(it));
+        for client in [&mut at_seat, &mut elsewhere, &mut silent] {
+            assert_eq!(client.ask_all(&[&watch, &get]).await, ["OK", "1"]);
+        }
+        assert_eq!(cluster.ask(0, "RING DRAIN n0").await, "OK");
+        cluster.wait_ms(HANDOVER_MS).await;
+        assert_eq!(silent.ask_all(&exec).await[2], "[1]");
+        for client in [&mut at_seat, &mut elsewhere] {
+            assert_eq!(client.ask_all(&[&get]).await, ["1"]);
+            assert_eq!(client.ask_all(&exec).await[2], "(nil)");
+            assert_eq!(client.ask_all(&[&watch, &get]).await, ["OK", "1"]);
+            assert_eq!(client.ask_all(&exec).await[2], "[1]");
+        }
+    });
+}
+
 /// Only a WATCH that spans a handover may abort its EXEC.
 #[test]
 fn a_handover_aborts_at_most_one_exec_of_a_client() {

@@ -194,8 +194,13 @@ fn watch(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     }
     let database = context.session.database;
     let keys = context.session.unwatched(argv.from(1).iter());
+    context.session.begin_watch();
     for key in keys.map_err(CommandError::text)? {
         let fingerprint = context.keys.fingerprints().watch(key);
+        let partition = context.keys.locks.place(key).partition;
+        context
+            .session
+            .note_watch_source(partition, context.node.id);
         context.session.watched.push(Watched {
             database,
             key: key.into(),

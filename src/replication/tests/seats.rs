@@ -569,7 +569,7 @@ fn postponed(peer: &mut Peer, words: &[&str]) -> PendingReplies {
     let command = Registry::get().find(words[0].as_bytes());
     peer.plane.refresh(&mut peer.write_batch);
     let mut router = Router::new(&mut peer.plane, &mut pending);
-    let routed = router.route(&peer.session, command.expect("a command"), argv.argv());
+    let routed = router.route(&mut peer.session, command.expect("a command"), argv.argv());
     assert_eq!(routed, Routed::Here);
     router.try_again(false);
     router.place(Span::default());

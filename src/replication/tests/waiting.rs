@@ -89,7 +89,7 @@ fn a_delayed_command_is_forwarded_with_its_remaining_timeout() {
     for left_ms in [400, 5_000] {
         let mut router = Router::new(&mut peer.plane, &mut pending);
         router.set_left(Duration::from_millis(left_ms));
-        let routed = router.route(&peer.session, command, argv.argv());
+        let routed = router.route(&mut peer.session, command, argv.argv());
         assert_eq!(routed, Routed::Sent);
     }
     peer.plane.flush(&mut peer.write_batch);

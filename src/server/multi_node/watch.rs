@@ -29,6 +29,15 @@ fn seat_call(sub: &Subrequests<'_>, key: &[u8]) -> Option<(NodeIndex, rpc::Call<
     Some((to, rpc::Fingerprint::call(&watched)))
 }
 
+/// Records who has given a key's fingerprint. The reads of local keys have other routes, and decide nothing.
+fn note_source(sub: &mut Subrequests<'_>, key: &[u8], from: NodeIndex) {
+    let partition = sub.worker.node.keyspace.partition_of(key);
+    let source = sub.worker.node.routing().node(from).map(|it| it.id);
+    if let Some(source) = source.filter(|_| !is_local(sub, key)) {
+        sub.session.note_watch_source(partition, source);
+    }
+}
+
 /// Reads the fingerprints of keys of one database from their seats. If a seat fails, its successor is asked.
 async fn fingerprints(sub: &mut Subrequests<'_>, keys: &[(Database, &[u8])]) -> Option<Vec<u64>> {
     let (database, _) = *keys.first()?;
@@ -58,10 +67,11 @@ async fn fingerprints(sub: &mut Subrequests<'_>, keys: &[(Database, &[u8])]) -> 
         };
         let replies = sub.with([With::Database(database)]).rpcs(&calls).await;
         let mut is_over = sub.now() >= deadline;
-        let missing = prints.iter_mut().filter(|it| it.is_none());
-        for (print, reply) in missing.zip(replies) {
+        let missing = keys.iter().zip(&mut prints).filter(|(_, it)| it.is_none());
+        for (((_, key), print), (reply, (to, _))) in missing.zip(replies.into_iter().zip(&calls)) {
             if let Ok(reply) = reply {
                 *print = Some(reply as u64);
+                note_source(sub, key, *to);
                 // Cold keys take time, so the deadline does not apply while replies keep coming.
                 is_over = false;
             }
@@ -79,6 +89,7 @@ pub(super) async fn watch_keys(
     sub: &mut Subrequests<'_>,
     keys: &[(Database, &[u8])],
 ) -> Result<Vec<Watched>, Value> {
+    sub.session.begin_watch();
     let mut all = Vec::with_capacity(keys.len());
     let of_one = keys.chunk_by(|(one, _), (next, _)| one == next);
     for keys in of_one.flat_map(|keys| keys.chunks(KEYS_AT_ONCE)) {
