@@ -178,7 +178,7 @@ impl DataPlane {
                 }
                 DigestReply::History => {
                     let entry = reader.prefixed()?;
-                    let ahead = self.decode_history(from, entry, floor_of(number))?;
+                    let mut ahead = self.decode_history(from, entry, floor_of(number))?;
                     if let Some(digest) = answer.digest {
                         ahead.join_if_equal(self, digest, write_batch);
                     }
