@@ -34,7 +34,8 @@ def refused(attempt, *arguments) -> None:
         try:
             attempt(*arguments)
         except Exception as error:
-            if not REFUSAL.search(f"{type(error).__name__} {error}"):
+            # RedisVL wraps the error of redis-py.
+            if not REFUSAL.search(f"{type(error).__name__} {error} {type(error.__cause__).__name__}"):
                 raise
             return True
         return False
