@@ -32,7 +32,12 @@ pub struct PeerHistory {
 impl PeerHistory {
     /// Joins the history to that of the local copy, if that has the replica's `digest`. With the same versions, this is
     /// the merge of both copies. If it does not happen, [`Self::poll_caught_up`] keeps the read waiting.
-    pub(super) fn join_if_equal(&mut self, plane: &DataPlane, digest: u64, batch: &mut WriteBatch) {
+    pub(in crate::replication) fn join_if_equal(
+        &mut self,
+        plane: &DataPlane,
+        digest: u64,
+        batch: &mut WriteBatch,
+    ) {
         let (node, place, key) = (&plane.node, self.place, &*self.key);
         let mut locked = Locked::new(&node.keyspace, self.database, node.clock.wall(), batch);
         if locked.locks.lock_unless_stuck(place.partition).is_err()

@@ -3,6 +3,9 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::*;
+use crate::replication::read_repair::collections::PeerHistory;
+use crate::types::Actor;
+use crate::version::History;
 
 fn fill(world: &mut World) {
     add(world, "member");
@@ -62,6 +65,31 @@ fn a_read_waits_for_no_floor() {
         world.peers[2].advance(&mut running, false);
     }
     assert_eq!(running.output, b":1\r\n");
+}
+
+/// Regression: each node has its own bound on the oldest version, so a floor seemed to cover versions that its node had
+/// too. A successor waited for that floor, and left a commit unfinished.
+#[test]
+fn the_floor_of_a_copy_with_equal_versions_is_not_awaited() {
+    let mut world = World::of_three();
+    fill(&mut world);
+    let peer = &mut world.peers[2];
+    let (keyspace, database) = (&peer.node.keyspace, Database(0));
+    let (place, other) = (keyspace.place(b"s"), keyspace.actors.intern(Actor(8)));
+    let digest = keyspace.digest(database, place, b"s", &peer.plane.actors);
+    let digest = digest.expect("the set is in memory");
+    let mut ahead = PeerHistory {
+        database,
+        place,
+        key: b"s".as_slice().into(),
+        history: History::default(),
+        floor: [(other, keyspace.clock.last())].into_iter().collect(),
+        since_us: None,
+    };
+    for (theirs, is_caught_up) in [(!digest, false), (digest, true)] {
+        ahead.join_if_equal(&peer.plane, theirs, &mut peer.write_batch);
+        assert_eq!(ahead.poll_caught_up(&peer.plane), is_caught_up);
+    }
 }
 
 /// A node missed the set's deletion but has all later additions. The others have collected the tombstone, so only their
