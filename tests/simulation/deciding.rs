@@ -165,6 +165,53 @@ fn a_pop_with_four_owners_loses_nothing_when_another_node_fails() {
     pops_lose_nothing(4, |config| config.cluster.n = 4);
 }
 
+/// Regression: the other side committed the pop, and its client got `UNCERTAIN`. Sidekiq and Celery lost that job. The
+/// pops start a millisecond apart, so the cut meets each phase of a commit.
+#[test]
+#[ignore = "second tier: slow"]
+fn a_blocking_pop_loses_nothing_when_its_own_node_is_cut_off() {
+    const LISTS: u64 = 16;
+    deployment(5, 1, |cluster| async move {
+        cluster.wait_ms(SETTLE_MS).await;
+        let cluster = Rc::new(cluster);
+        // The seat is on the larger side, and then on the clients' side.
+        for place in [1, 0] {
+            let tag = key_of(&cluster, |it| it[place] == 0 && !it.contains(&1));
+            let key = |list: u64| format!("{{{tag}}}{list}");
+            for list in 0..LISTS {
+                let fill = "RPUSH @ job0 job1; LPOP @";
+                assert_eq!(last(&cluster, 0, &key(list), fill).await, "job0");
+            }
+            let client = |list: u64| {
+                let (cluster, key) = (Rc::clone(&cluster), key(list));
+                spawn_local(async move {
+                    let mut client = cluster.connect(0);
+                    cluster.wait_ms(list).await;
+                    client.ask_all(&[&format!("BLPOP {key} 2")]).await.remove(0)
+                })
+            };
+            let clients: Vec<_> = (0..LISTS).map(client).collect();
+            cluster.wait_ms(LISTS - 2).await;
+            cluster.part(&[0, 1]);
+            cluster.wait_ms(2 * NOTICED_MS).await;
+            let waiting = clients.iter().filter(|it| !it.is_finished()).count();
+            assert!(waiting > 0, "the cut has met no commit");
+            for list in 0..LISTS {
+                let push = "MULTI; RPUSH @ later; SET @:flag 1; EXEC";
+                let reply = last(&cluster, 0, &key(list), push).await;
+                assert!(reply.ends_with("OK]"), "{reply}");
+            }
+            cluster.heal();
+            cluster.wait_ms(2 * SETTLE_MS).await;
+            for (list, client) in (0..).zip(clients) {
+                let left = last(&cluster, 2, &key(list), "LRANGE @ 0 -1").await;
+                let all = format!("{}, {left}", client.await.unwrap());
+                assert_eq!(jobs(&all), ["job1"], "{}: {all}", key(list));
+            }
+        }
+    });
+}
+
 /// Only the owners know that the seat is beyond the split, so another node asks them until its time is up.
 #[test]
 #[ignore = "CI: a few seconds"]

@@ -11,6 +11,7 @@ mod choice;
 mod draft;
 mod flush;
 mod guesses;
+mod late_verdict;
 mod observers;
 mod one_round;
 mod retention;
@@ -114,6 +115,8 @@ pub(super) struct Attempt {
     flush: Option<FlushQuorum>,
     /// The home has stored "commit".
     is_decided: bool,
+    /// A task still asks for its verdict, and will end it (`late_verdict.rs`).
+    pub(super) stays_open: bool,
 }
 
 impl Attempt {
@@ -138,6 +141,7 @@ impl Attempt {
             pins: None,
             flush: None,
             is_decided: false,
+            stays_open: false,
         }
     }
 

@@ -326,7 +326,9 @@ async fn run(running: &mut Running, mut jobs: Vec<Queued>, mut approach: Approac
         };
         let mut attempt = Attempt::new(Rc::clone(worker), terms, request_timeout_ms);
         let outcome = attempt.run(&mut jobs, &mut approach).await;
-        node.transactions.attempts.end(terms.owner.id);
+        if !attempt.stays_open {
+            node.transactions.attempts.end(terms.owner.id);
+        }
         tracing::trace!(
             ?outcome,
             ?approach,

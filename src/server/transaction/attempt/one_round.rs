@@ -7,9 +7,11 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use super::late_verdict::{LatePops, can_wait};
 use super::{Approach, Attempt, COMMIT_RETRY_MIN};
 use crate::commands::Executed;
 use crate::env::clock::sleep;
+use crate::env::task;
 use crate::node::Node;
 use crate::protocol::seat::Epoch;
 use crate::protocol::transaction::Verdict;
@@ -23,9 +25,9 @@ use crate::types::PartitionId;
 use crate::worker::transactions::{Finish, Queued};
 
 /// A job that has run, and waits for the verdict of its partition.
-struct Proposed {
-    queued: Queued,
-    result: Option<Vec<Executed>>,
+pub(super) struct Proposed {
+    pub(super) queued: Queued,
+    pub(super) result: Option<Vec<Executed>>,
 }
 
 /// Whether the executor asks beyond the usual limit. Giving up on a pop loses its element, so it asks for as long as a
@@ -108,15 +110,37 @@ impl Attempt {
             answers = self.send(steps.collect()).await;
             answers.retain(|(_, it)| matches!(it, Answer::Decided { .. }));
         }
-        for one in proposed.into_values().flatten() {
-            self.drop_messages(&one.queued, one.result.as_deref());
-            one.queued
-                .finish(Finish::Failed(in_doubt(node, &self.terms)));
-        }
+        self.end_in_doubt(proposed, &unknown);
         self.failed_partitions = failures.iter().map(|(at, _)| *at).collect();
         self.locked.retain(|at| self.failed_partitions.contains(at));
         self.release();
         failure(&failures).unwrap_or(AttemptOutcome::Committed(Vec::new()))
+    }
+
+    /// Fails the jobs that have got no verdict, except for the pops that wait on.
+    fn end_in_doubt(
+        &mut self,
+        proposed: BTreeMap<PartitionId, Vec<Proposed>>,
+        epochs: &BTreeMap<PartitionId, Epoch>,
+    ) {
+        let (node, mut late) = (&self.worker.node, LatePops::default());
+        for (at, jobs) in proposed {
+            for one in jobs {
+                if let Some(epoch) = epochs.get(&at).filter(|_| can_wait(node, &one.queued)) {
+                    let (_, pops) = late.0.entry(at).or_insert((*epoch, Vec::new()));
+                    pops.push(one);
+                } else {
+                    self.drop_messages(&one.queued, one.result.as_deref());
+                    one.queued
+                        .finish(Finish::Failed(in_doubt(node, &self.terms)));
+                }
+            }
+        }
+        self.stays_open = !late.0.is_empty();
+        if self.stays_open {
+            let worker = Rc::clone(&self.worker);
+            task::local("late verdict", late.await_verdicts(worker, self.terms));
+        }
     }
 
     /// Why a partition has written nothing, given its final answer. `None`: it has committed.
