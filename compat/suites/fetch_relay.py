@@ -1,9 +1,12 @@
 """Relays a worker's connections to a node, and counts those that end during a fetch, which can lose a job on Redis."""
 
 import contextlib
+import re
 import socket
 import socketserver
 import threading
+
+RECORD = re.compile(rb"\r\nHSET\r\n\$\d+\r\n\S*unacked\r\n")
 
 
 class FetchRelay(socketserver.ThreadingTCPServer):
@@ -21,10 +24,14 @@ class FetchRelay(socketserver.ThreadingTCPServer):
 
 
 class Connection(socketserver.BaseRequestHandler):
-    """Sidekiq and Celery send BRPOP alone, and then wait for its reply."""
+    """Sidekiq and Celery send BRPOP alone, and then wait for its reply.
+
+    Celery ends its fetch with an EXEC that adds the job to `unacked`, and drops the job if that fails. Only an unknown
+    outcome counts as a break, which a write has if its node is cut off during the commit.
+    """
 
     def handle(self) -> None:
-        self.is_fetching = False
+        self.is_fetching = self.is_recording = False
         with socket.create_connection(("127.0.0.1", self.server.node_port)) as node:
             threading.Thread(target=self.copy, args=(node, self.request), daemon=True).start()
             self.copy(self.request, node)
@@ -35,6 +42,10 @@ class Connection(socketserver.BaseRequestHandler):
             sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while data := source.recv(65536):
                 self.is_fetching = is_worker and b"\r\nbrpop\r\n" in data.lower()
+                if is_worker:
+                    self.is_recording = RECORD.search(data) is not None
+                elif self.is_recording and b"-UNCERTAIN " in data:
+                    self.server.broken_fetches.append("record")
                 sink.sendall(data)
         if self.is_fetching:
             self.is_fetching = False

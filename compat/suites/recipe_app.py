@@ -34,6 +34,8 @@ def celery() -> tuple[Callable, Callable]:
     app = names["app"]
     # By default, the prefetched tasks of a worker that has failed return after an hour.
     app.conf.broker_transport_options["visibility_timeout"] = 20
+    # A worker takes a lock to return them. If a split prevents its release, the others wait five minutes by default.
+    app.conf.broker_transport_options["unacked_mutex_expire"] = 20
     return app.task(name="job")(run_job).delay, lambda: app.worker_main(["worker", "--concurrency=1"])
 
 

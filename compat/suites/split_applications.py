@@ -4,7 +4,7 @@ All locks and tagged queues have the same owners, and each library has clients a
 client is on the side that can decide.
 
 No two holders of a lock may overlap within a lease, and every acknowledged job must run. A second BullMQ queue has no
-hash tag, and may stop until the heal. Sidekiq and Celery may lose one job for each connection that ends during a BRPOP,
+hash tag, and may stop until the heal. Sidekiq and Celery may lose one job for each fetch that breaks (fetch_relay.py),
 as on Redis. BullMQ and Celery have shorter timers for recovery, and BullMQ no practical limit on the retries of stalled
 jobs. The test also retries a job that BullMQ has marked as failed because the cluster refused its completion. As a
 control, both sides must take the same lock under `READS AVAILABLE`.
