@@ -64,9 +64,11 @@ impl LatePops {
     }
 }
 
-fn conclude(node: &Node, Proposed { queued, result }: Proposed, verdict: Verdict) {
+fn conclude(node: &Node, pop: Proposed, verdict: Verdict) {
     match verdict {
-        Verdict::Commit => queued.commit(&node.observers.message_order, result),
-        Verdict::Abort => queued.finish(Finish::Failed(TransactionError::Unanswered)),
+        Verdict::Commit => pop.commit(node, true),
+        Verdict::Abort => pop
+            .queued
+            .finish(Finish::Failed(TransactionError::Unanswered)),
     }
 }

@@ -27,11 +27,21 @@ use crate::worker::transactions::{Finish, Queued};
 /// A job that has run, and waits for the verdict of its partition.
 pub(super) struct Proposed {
     pub(super) queued: Queued,
-    pub(super) result: Option<Vec<Executed>>,
+    result: Option<Vec<Executed>>,
 }
 
-/// Whether the executor asks beyond the usual limit. Giving up on a pop loses its element, so it asks for as long as a
-/// verdict can come.
+impl Proposed {
+    /// Finishes a job whose partition has committed. `has_writes`: the partition has stored a commit record.
+    pub(super) fn commit(self, node: &Node, has_writes: bool) {
+        let commits = &node.transactions.stats.one_round;
+        commits.fetch_add(u64::from(has_writes), Relaxed);
+        self.queued
+            .commit(&node.observers.message_order, self.result);
+    }
+}
+
+/// Whether the executor asks beyond the usual limit. Giving up on a pop loses its element, so it asks while it reaches
+/// enough owners. After that only a blocking pop waits on, outside its batch (`late_verdict.rs`).
 fn awaits_verdict(node: &Node, at: PartitionId, proposed: &[Proposed]) -> bool {
     let (now, mut jobs) = (node.clock.now(), proposed.iter().map(|it| &it.queued));
     node.routing().can_decide(at)
@@ -83,11 +93,7 @@ impl Attempt {
                         self.avoid_guesses(one.queued.keys.iter());
                         jobs.push(one.queued);
                     } else {
-                        node.transactions
-                            .stats
-                            .one_round
-                            .fetch_add(u64::from(has_writes), Relaxed);
-                        one.queued.commit(&node.observers.message_order, one.result);
+                        one.commit(node, has_writes);
                     }
                 }
                 failures.extend(refusal.map(|it| (at, it)));
