@@ -12,7 +12,7 @@ use crate::membership::{
 use crate::node::control::admin_queue::{AdminRequest, Answer, NEEDS_REVIEW, Wanted};
 use crate::node::control::settings::UNSAVED;
 use crate::ring::Layout;
-use crate::types::NodeId;
+use crate::types::{Hlc, NodeId};
 
 /// The minimum length of the hash prefix that COMMIT accepts.
 const HASH_SHOWN: usize = 12;
@@ -53,7 +53,7 @@ impl Control {
                 node,
                 wanted,
                 now,
-                minority_refusal,
+                mandate,
             } => {
                 let change = Staged::from(wanted);
                 let changes = [(node, change.clone())];
@@ -69,8 +69,7 @@ impl Control {
                         ));
                     }
                     planner.refuse_while_changing()?;
-                    minority_refusal.map_or(Ok(()), Err)?;
-                    self.commit_next(&next)?;
+                    self.commit_next(&next, mandate?)?;
                     self.clear_staged(Some(node));
                 } else {
                     self.set_fact(change.fact(node));
@@ -81,7 +80,7 @@ impl Control {
             }
             AdminRequest::Commit {
                 hash,
-                minority_refusal,
+                mandate,
             } => {
                 let planner = self.planner();
                 let (plan, next) = planner.plan()?;
@@ -94,14 +93,16 @@ impl Control {
                 planner.refuse_while_changing()?;
                 let given_up = planner.given_up(&planner.staged());
                 // Like RING LOST, the replacement of a dead member is a remedy for a lost majority.
-                if given_up.is_empty() {
-                    minority_refusal.map_or(Ok(()), Err)?;
-                }
+                let ballot = if given_up.is_empty() {
+                    mandate?
+                } else {
+                    mandate.unwrap_or_default()
+                };
                 for node in given_up {
                     let status = Status::Lost;
                     self.gossip(GossipInput::Changed(Change::Advanced { node, status }));
                 }
-                self.commit_next(&next)?;
+                self.commit_next(&next, ballot)?;
                 self.clear_staged(None);
             }
             AdminRequest::Clear => self.clear_staged(None),
@@ -139,7 +140,7 @@ impl Control {
     }
 
     /// Commits a layout. Departing members are marked as leaving first, or they would be placed again.
-    fn commit_next(&mut self, next: &Layout) -> Result<(), String> {
+    fn commit_next(&mut self, next: &Layout, ballot: Option<Hlc>) -> Result<(), String> {
         let newest = self.planner().newest()?;
         let gone = newest.members().iter().map(|member| member.id);
         let gone: Vec<NodeId> = gone.filter(|id| next.member(*id).is_none()).collect();
@@ -147,7 +148,7 @@ impl Control {
             let status = Status::Leaving;
             self.gossip(GossipInput::Changed(Change::Advanced { node, status }));
         }
-        self.commit(next);
+        self.commit(next, ballot);
         Ok(())
     }
 
@@ -183,7 +184,7 @@ impl Control {
             .transpose()?;
         let status = Status::Lost;
         self.gossip(GossipInput::Changed(Change::Advanced { node, status }));
-        next.map_or(Ok(()), |next| self.commit_next(&next.layout))
+        next.map_or(Ok(()), |next| self.commit_next(&next.layout, None))
     }
 
     pub(super) fn planner(&self) -> Planner<'_> {

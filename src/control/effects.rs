@@ -81,10 +81,10 @@ impl Control {
                 GossipEffect::LayoutDisputed { kept, lost } => {
                     tracing::warn!(
                         number = kept.number,
-                        kept = %hex(&kept.hash),
-                        lost = %hex(&lost.hash),
-                        "two layouts were committed with the same number; kept the one with the smaller hash. \
-                         Stage the other one's changes again; see RING STATUS and RING MAP"
+                        kept = %hex(&kept.rank),
+                        lost = %hex(&lost.rank),
+                        "two layouts were committed with the same number, so one is discarded. \
+                         If its changes are missing, stage them again; see RING STATUS and RING MAP"
                     );
                     self.layouts.mark_stale();
                 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::Control;
 use crate::membership::{
-    Change, GossipedLayout, Input as GossipInput, MemberEntry, Members, State, Status,
+    Capability, Change, GossipedLayout, Input as GossipInput, MemberEntry, Members, State, Status,
 };
 use crate::node::Node;
 use crate::node::control::turns;
@@ -91,11 +91,10 @@ impl LayoutDriver {
         let partitions = self.node.keyspace.partition_count();
         let known = std::mem::take(&mut self.kept);
         let decoded = state.layouts().iter().filter_map(|layout| {
-            let same = |known: &&Arc<Layout>| known.hash() == layout.hash;
-            if let Some(known) = known.iter().find(same) {
-                return Some(Arc::clone(known));
-            }
             match decode(&layout.bytes) {
+                Ok(decoded) if let Some(same) = known.iter().find(|it| it.id() == decoded.id()) => {
+                    Some(Arc::clone(same))
+                }
                 Ok(decoded) if decoded.partitions() == partitions => {
                     let (number, members) = (decoded.number(), decoded.members().len());
                     tracing::info!(number, members, "a layout was committed");
@@ -233,7 +232,7 @@ impl Control {
                 Effect::Say(progress) => self.gossip_progress(&progress),
                 Effect::TakeBack(read) => {
                     if let Some(next) = self.layouts.rolled_back(read) {
-                        self.commit(&next);
+                        self.commit(&next, None);
                     }
                 }
             }
@@ -268,16 +267,22 @@ impl Control {
         }
     }
 
-    /// Gossips a layout, and promotes its nodes to full members.
-    pub(super) fn commit(&mut self, next: &Layout) {
+    /// Gossips a layout, and promotes its nodes to full members. `ballot` is that of an operator's turn.
+    pub(super) fn commit(&mut self, next: &Layout, ballot: Option<Hlc>) {
         if let Err(violations) = next.validate() {
             tracing::error!(?violations, "refusing to commit an invalid layout");
             return;
         }
         let (number, members) = (next.number(), next.members().len());
         tracing::info!(number, members, "committing a layout");
-        let committed = Change::LayoutCommitted(to_gossip_layout(next));
-        self.gossip(GossipInput::Changed(committed));
+        let mut layout = to_gossip_layout(next);
+        // Release 0.9.0 takes the rank for the hash.
+        if let Some(ballot) = ballot
+            && self.node.routing().supports(Capability::ReleaseTen)
+        {
+            layout = layout.with_ballot(ballot);
+        }
+        self.gossip(GossipInput::Changed(Change::LayoutCommitted(layout)));
         for member in next.members() {
             let change = Change::Advanced {
                 node: member.id,
@@ -290,7 +295,7 @@ impl Control {
     /// Computes and commits a layout for these members.
     pub(super) fn claim(&mut self, members: &[NodeId]) {
         if let Some(next) = self.planner().layout_for(members) {
-            self.commit(&next);
+            self.commit(&next, None);
         }
     }
 
@@ -310,7 +315,7 @@ pub(super) fn to_gossip_layout(layout: &Layout) -> GossipedLayout {
     encode(layout, &mut bytes);
     GossipedLayout {
         number: layout.number(),
-        hash: layout.hash(),
+        rank: layout.hash(),
         bytes: Bytes::from(bytes),
     }
 }

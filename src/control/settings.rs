@@ -86,20 +86,9 @@ impl Control {
     }
 
     /// Saves and gossips the changes that no later one has overtaken.
-    fn publish_stamped(&mut self, mut updates: Vec<StampedUpdate>) {
-        let facts = self.gossip.state().facts();
-        updates.retain(|it| {
-            facts
-                .register(&it.name)
-                .is_none_or(|known| known.stamp.0 < it.hlc)
-        });
-        self.gossip_all(
-            updates
-                .into_iter()
-                .map(|StampedUpdate { name, value, hlc }| {
-                    Input::Changed(Change::FactSet { name, value, hlc })
-                }),
-        );
+    fn publish_stamped(&mut self, updates: Vec<StampedUpdate>) {
+        let change = |(name, fact)| Input::Changed(Change::FactStamped(name, fact));
+        self.gossip_all(updates.into_iter().map(change));
     }
 
     /// Gossips that clients of this node have lowered W. The other members then keep their tombstones while it is

@@ -170,7 +170,7 @@ fn the_second_of_two_concurrent_layout_changes_is_refused() {
         let node = Arc::clone(&control.node);
         let weigh = |thousandths| {
             node.admin_queue.ask(AdminRequest::Stage {
-                minority_refusal: None,
+                mandate: Ok(None),
                 node: node.id,
                 wanted: Wanted::Weight(thousandths),
                 now: true,

@@ -6,7 +6,7 @@
 //!   item   length | kind | body
 //!            1 member   id 16 | first seen u64 | incarnation | status | name | zone | capacity
 //!                       | peer, client, http address | actor u64 | fields of a later version
-//!            2 layout   number | hash 16 | bytes
+//!            2 layout   number | rank 16 | bytes
 //!            3 fact     name | hlc u64 | node 16 | value
 //! ```
 //!
@@ -44,7 +44,7 @@ wire_struct!(MemberEntry {
     peer_address as Text, client_address as Text, http_address as Text, actor as FixedWidth,
     later_fields as Blob<MAX_LATER_BYTES>
 });
-wire_struct!(GossipedLayout { number, hash as FixedWidth, bytes as Blob<MAX_LAYOUT_BYTES> });
+wire_struct!(GossipedLayout { number, rank as FixedWidth, bytes as Blob<MAX_LAYOUT_BYTES> });
 wire_struct!(Fact { stamp as (FixedWidth, Standard), value as Blob<MAX_VALUE_BYTES> });
 
 /// Skips a key or item of an unknown kind, which only a later version may have.
@@ -109,7 +109,7 @@ pub(super) fn read_item(
     reader: &mut Reader<'_>,
     is_later: bool,
 ) -> Result<Option<Item>, DecodeError> {
-    // A layout is the largest item; its number and hash come on top.
+    // A layout is the largest item; its number and rank come on top.
     let inner = &mut Reader::new(take_bytes(reader, MAX_LAYOUT_BYTES + 64)?);
     let item = match inner.byte()? {
         MEMBER => Item::Member(Wire::take(inner)?),

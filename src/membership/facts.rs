@@ -4,7 +4,7 @@
 //! an empty value, so that an old copy cannot restore it.
 //!
 //! Layouts are never combined. The greater number wins. Of two with the same number, every node
-//! keeps the one with the smaller hash, and the loser is reported so that its changes can be staged
+//! keeps the one with the smaller rank, and the loser is reported so that its changes can be staged
 //! again. The last few layouts are kept: two are live during a change, and three on a member that
 //! has not seen the previous change end.
 
@@ -105,15 +105,25 @@ impl Facts {
     }
 }
 
-/// A layout as gossip sees it: a number, a hash of its content, and bytes that `ring` understands.
+/// A layout as gossip sees it: a number, a rank among its rivals, and bytes that `ring` understands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GossipedLayout {
     /// The layout's sequence number in the cluster.
     pub number: u64,
-    /// A hash of the content, the same on every node.
-    pub hash: [u8; 16],
+    /// A hash of the content, unless the layout has a ballot.
+    pub rank: [u8; 16],
     /// The layout, encoded.
     pub bytes: Bytes,
+}
+
+impl GossipedLayout {
+    /// Ranks the layout of a turn with this ballot (`protocol::turn`) before those of earlier ballots. Eight zero bytes
+    /// put it before all that have a hash too, which the cluster has committed by itself and will repeat.
+    #[must_use]
+    pub fn with_ballot(self, ballot: Hlc) -> Self {
+        let rank = u128::from(!ballot.0).to_be_bytes();
+        Self { rank, ..self }
+    }
 }
 
 /// The newest layouts, one per number.
@@ -142,10 +152,9 @@ impl Layouts {
     pub fn merge_layout(&mut self, layout: GossipedLayout) -> MergeOutcome {
         let number = layout.number;
         if let Some(known) = self.by_number.get_mut(&number) {
-            // Equal hashes should mean equal bytes. Comparing both keeps the merge commutative
-            // regardless.
+            // Comparing the bytes too keeps the merge commutative if the ranks are equal.
             let (kept, lost, changed) =
-                match (layout.hash, &layout.bytes).cmp(&(known.hash, &known.bytes)) {
+                match (layout.rank, &layout.bytes).cmp(&(known.rank, &known.bytes)) {
                     std::cmp::Ordering::Equal => return MergeOutcome::Unchanged,
                     _ if is_injected(Bug::FirstLayoutStays) => return MergeOutcome::Unchanged,
                     std::cmp::Ordering::Less => (layout.clone(), known.clone(), true),

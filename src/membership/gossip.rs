@@ -28,7 +28,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use self::step_rng::StepRng;
-use super::facts::GossipedLayout;
+use super::facts::{Fact, GossipedLayout};
 use super::member::{MemberEntry, Status};
 use super::message::Message;
 use super::state::{Item, ItemKey, State};
@@ -76,6 +76,8 @@ pub enum Change {
         /// The time of this node's hybrid clock.
         hlc: Hlc,
     },
+    /// A fact was set with a stamp of the caller's choice. It has no effect unless that wins.
+    FactStamped(Bytes, Fact),
     /// A layout was committed.
     LayoutCommitted(GossipedLayout),
 }

@@ -22,7 +22,7 @@
 //! returns with an empty disk: a new node with its name and address replaces it.
 //!
 //! Both sides of a network partition may commit a layout, if one of them has not noticed it yet. The
-//! smaller hash wins (`facts`), and the next layout places the nodes that the loser had added.
+//! smaller rank wins (`facts`), and the next layout places the nodes that the loser had added.
 
 mod admit;
 mod waiting;

@@ -15,6 +15,11 @@
 //! of a split each have a turn, and gossip merges their changes afterwards. It cannot merge two layouts or two changes
 //! of an index, so those also need a majority (`server/multi_node/turn.rs`).
 //!
+//! A node can still be cut off just after its majority has answered, and then makes its change unseen. So such a change
+//! has a *ballot*, as in Paxos, and gossip keeps the one with the later ballot. That is a hybrid time between two
+//! rounds that both find the turn free. Any later turn has a member in common with the second of them, and its own
+//! first round brings it that member's clock.
+//!
 //! A claim lapses unless it is renewed. If another change then claims the turn, the first learns that it was
 //! *overtaken*, and gets no OK.
 

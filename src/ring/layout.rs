@@ -118,7 +118,7 @@ impl Layout {
         self.number
     }
 
-    /// Content hash, of the encoded bytes. Of two layouts with one number the smaller hash wins.
+    /// Content hash, of the encoded bytes.
     pub fn hash(&self) -> [u8; 16] {
         self.hash
     }

@@ -11,13 +11,12 @@ use crate::commands::ring::name;
 use crate::engine::replication::routing_table::{NodeIndex, NodeInfo};
 use crate::env::clock::sleep;
 use crate::env::{rng, task};
-use crate::membership::Capability;
+use crate::membership::{Capability, Fact};
 use crate::membership::losses::Loss;
 use crate::node::backup::{
     CATCH_UP_TIMEOUT, ClusterAsk, Cursor, NO_INSTANT, NO_SNAPSHOT, NOT_CAUGHT_UP, SILENT_MS,
     SLOW_SYNC, SnapshotSteps,
 };
-use crate::node::control::settings::StampedUpdate;
 use crate::protocol::snapshot::{Answer, Step, after_freeze, after_pause, after_survey, seats_in};
 use crate::replication::rpc;
 use crate::resp::Value;
@@ -142,8 +141,8 @@ impl Round {
         self.ask(sync, left).await?;
         if down.is_empty() {
             let settle = |loss: Loss| {
-                let ((name, value), hlc) = (loss.settlement, loss.hlc);
-                StampedUpdate { name, value, hlc }
+                let ((name, value), stamp) = (loss.settlement, (loss.hlc, node.id));
+                (name, Fact { stamp, value })
             };
             let settlements = losses.into_iter().map(settle);
             node.facts.enqueue_stamped(settlements.collect());

@@ -20,7 +20,7 @@ use crate::node::clients::lease::ClientLease;
 use crate::replication::rpc::{self, Call, Response, RpcError};
 use crate::replication::{NodeRequest, PendingReplies};
 use crate::resp::{Protocol, Reply, Value, move_reply, request, request_of};
-use crate::session::{Quorum, ReplyMode, Session, Watched};
+use crate::session::{Mandate, Quorum, ReplyMode, Session, Watched};
 use crate::types::Database;
 use crate::worker::Worker;
 
@@ -41,7 +41,7 @@ pub(super) enum With {
     Unrouted(bool),
     /// The partitions that listings cover. `None`: all.
     Share(Option<Box<[bool]>>),
-    MinorityRefusal(Option<Box<str>>),
+    Mandate(Mandate),
 }
 
 /// The context of one multi-node command.
@@ -105,7 +105,7 @@ impl<'a> Subrequests<'a> {
                 With::InExec(it) => swap(it, &mut self.session.in_exec),
                 With::Unrouted(it) => swap(it, &mut self.parent.is_local),
                 With::Share(it) => swap(it, &mut self.session.share),
-                With::MinorityRefusal(it) => swap(it, &mut self.session.minority_refusal),
+                With::Mandate(it) => swap(it, &mut self.session.mandate),
             }
         }
     }

@@ -35,8 +35,12 @@ pub use turn::Turn;
 
 use self::watch_sources::WatchSources;
 use crate::resp::{OwnedArgv, Protocol};
-use crate::types::{Database, NodeId};
+use crate::types::{Database, Hlc, NodeId};
 pub use crate::types::{Reads, Writes};
+
+/// The ballot of a change's turn (`protocol::turn`), if it has one. The error is the reply to a change that needs a
+/// majority, and has not reached one.
+pub type Mandate = Result<Option<Hlc>, String>;
 
 /// Bytes of a client's name, library name or library version that CLIENT LIST and SLOWLOG show.
 pub const NAME_BYTES_SHOWN: usize = 1_024;
@@ -210,8 +214,8 @@ pub struct Session {
     /// The client's connection has checked the command against its user's rules, counted it and shown it to MONITOR,
     /// on this node or another.
     pub is_reported: bool,
-    /// The error for a commit of a layout, if the command's turn has reached no majority.
-    pub minority_refusal: Option<Box<str>>,
+    /// What the command's turn allows a commit of a layout.
+    pub mandate: Mandate,
     /// The last command's statistics, if the connection must still add the time that it waits for the reply.
     pub timing: Option<Timing>,
     /// The commands that have run since replies were last sent.
@@ -267,7 +271,7 @@ impl Session {
             confirmation: Confirmation::Missing,
             again: false,
             is_reported: false,
-            minority_refusal: None,
+            mandate: Ok(None),
             timing: None,
             unanswered: Unanswered::default(),
             is_error_counted: false,

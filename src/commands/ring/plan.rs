@@ -81,7 +81,7 @@ pub(super) fn stage(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         node,
         wanted,
         now,
-        minority_refusal: context.session.minority_refusal.clone(),
+        mandate: context.session.mandate.clone(),
     })
 }
 
@@ -93,7 +93,7 @@ pub(super) fn commit(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let hash = argv.get(2).ok_or(CommandError::Syntax)?;
     ask(AdminRequest::Commit {
         hash: String::from_utf8_lossy(hash).into_owned(),
-        minority_refusal: context.session.minority_refusal.clone(),
+        mandate: context.session.mandate.clone(),
     })
 }
 

@@ -78,6 +78,7 @@ impl Gossip {
                 let stamp = (above, self.me.id);
                 Ok(Item::Fact(name, Fact { stamp, value }))
             }
+            Change::FactStamped(name, fact) => Ok(Item::Fact(name, fact)),
             Change::LayoutCommitted(layout) => {
                 let layouts = self.state.layouts();
                 let oldest = layouts.iter().next().map_or(0, |oldest| oldest.number);
@@ -152,7 +153,7 @@ impl Gossip {
                 if self.reported.len() >= REPORTED_MAX {
                     self.reported.clear();
                 }
-                if self.reported.insert((lost.number, lost.hash)) {
+                if self.reported.insert((lost.number, lost.rank)) {
                     learned.deferred.push(Effect::LayoutDisputed { kept, lost });
                 }
             }

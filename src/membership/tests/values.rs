@@ -42,7 +42,7 @@ pub(super) fn fact(hlc: u64, by: u8, value: &'static [u8]) -> Fact {
 pub(super) fn layout(number: u64, hash: u8) -> GossipedLayout {
     GossipedLayout {
         number,
-        hash: [hash; 16],
+        rank: [hash; 16],
         bytes: Bytes::copy_from_slice(&[hash, number as u8]),
     }
 }

@@ -5,6 +5,7 @@
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
+use crate::session::Mandate;
 use crate::types::NodeId;
 
 /// Part of the refusal of a change that needs a plan, such as replacing an unreachable member. `dynamo admin` looks for
@@ -37,17 +38,12 @@ pub enum AdminRequest {
         wanted: Wanted,
         /// Plans and commits this change at once, without other staged changes.
         now: bool,
-        /// The error for that commit, if this node reaches no majority.
-        minority_refusal: Option<Box<str>>,
+        mandate: Mandate,
     },
     /// Computes the plan for the staged changes.
     Plan,
     /// Commits the plan of this hash.
-    Commit {
-        hash: String,
-        /// The error if this node reaches no majority.
-        minority_refusal: Option<Box<str>>,
-    },
+    Commit { hash: String, mandate: Mandate },
     /// Discards the staged changes.
     Clear,
     /// Drains a member's seats, or undrains it.

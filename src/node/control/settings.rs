@@ -36,7 +36,7 @@ use crate::engine::keyspace::policy::{Policies, Policy};
 use crate::env::progress::Progress;
 use crate::membership::{self, MAX_NAME_BYTES, MAX_POLICIES, Namespace};
 use crate::node::Node;
-use crate::types::{ColdCollect as _, Database, Hlc, NodeId, ShellWord};
+use crate::types::{ColdCollect as _, Database, NodeId, ShellWord};
 
 pub const POLICY: &[u8] = Namespace::Policies.spec().prefix.as_bytes();
 
@@ -52,12 +52,7 @@ pub const UNSAVED: &str = "ERR this node cannot save the cluster's state, so the
 pub type FactUpdate = (Bytes, Bytes);
 
 /// A change whose caller has chosen its timestamp. It has no effect unless that is later than the fact's.
-#[derive(Debug)]
-pub struct StampedUpdate {
-    pub name: Bytes,
-    pub value: Bytes,
-    pub hlc: Hlc,
-}
+pub type StampedUpdate = (Bytes, membership::Fact);
 
 /// Changes of cluster settings that commands have queued for the control task.
 #[derive(Debug)]

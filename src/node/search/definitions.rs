@@ -8,7 +8,10 @@
 //! |---|---|---|
 //! | FT.ALTER, FT.ALIASUPDATE | `t + 1` | It must lose to a concurrent drop |
 //! | A drop, which writes an empty value | `t + LEAD_TICKS` | If it arrives late, it must lose to the slot's next index |
-//! | Filling the empty slot | Now, and at least `t + LEAD_TICKS` | It must win against every drop of the old value |
+//! | Filling the empty slot | The ballot, and at least `t + LEAD_TICKS` | It must win against every drop of the old value |
+//!
+//! The *ballot* is that of the change's turn (`protocol::turn`). Of two changes with the time `t + 1`, the later ballot
+//! wins: it takes the place of the node in the stamp, which only breaks ties.
 //!
 //! Each change locks the `Slots`, edits them, publishes a new `Catalog` for readers, and queues the facts for gossip.
 //! It returns a *ticket* with which the caller can wait until they are saved, or `None` if nothing was queued. Errors
@@ -161,7 +164,7 @@ impl Definitions {
 struct Slots(BTreeMap<Bytes, Slot>);
 
 impl Slots {
-    /// Adds an index, and returns the fact to gossip. `now` has the time and the ID of this node.
+    /// Adds an index, and returns the fact to gossip. `now` has the ballot and the ID of this node.
     fn create(&mut self, definition: Definition, now: Stamp) -> Result<StampedUpdate, String> {
         let catalog = self.catalog();
         if catalog.resolve(&definition.name).is_some() {
@@ -193,7 +196,7 @@ impl Slots {
             return Err("Alias conflicts with an existing index name".to_owned());
         }
         if let Some(slot) = self.latest(|it| it.is_alias(&alias.name)) {
-            return Ok(vec![self.replace(slot, Content::Alias(alias), node)]);
+            return Ok(vec![self.replace(slot, Content::Alias(alias), tie_breaker(now))]);
         }
         if catalog.aliases.len() >= ALIASES_MAX {
             return Err(format!(
@@ -237,11 +240,7 @@ impl Slots {
             Content::Empty | Content::Unknown => Bytes::new(),
         };
         self.0.insert(name.clone(), Slot { stamp, content });
-        StampedUpdate {
-            name,
-            value,
-            hlc: stamp.0,
-        }
+        (name, Fact { stamp, value })
     }
 
     /// Stamps the new content one tick after the old. A drop gets more, so that it wins against concurrent changes.
@@ -341,10 +340,15 @@ impl Slots {
     }
 }
 
+/// The second half of a stamp that orders changes with equal times by their ballots, and then by their nodes.
+fn tie_breaker((ballot, node): Stamp) -> NodeId {
+    NodeId(u128::from(ballot.0) << 64 | node.0 & u128::from(u64::MAX))
+}
+
 // `Indexes` wraps the node, so `self.0` is the `Node` from here on.
 impl Indexes<'_> {
     /// Replaces a definition, unless it has changed.
-    pub fn alter(self, old: &Definition, altered: Definition) -> Result<Option<u64>, String> {
+    pub fn alter(self, old: &Definition, altered: Definition, ballot: Hlc) -> Result<Option<u64>, String> {
         let mut slots = self.0.search.definitions.slots.lock();
         let catalog = self.0.search.definitions.catalog();
         let held = catalog.get(&old.name).map(|it| it.schema.hash());
@@ -352,7 +356,7 @@ impl Indexes<'_> {
             return Err(RIVAL.to_owned());
         }
         let slot = slots.latest(|it| it.is_index(&old.name)).ok_or(RIVAL)?;
-        let update = slots.replace(slot, Content::Index(altered), self.0.id);
+        let update = slots.replace(slot, Content::Index(altered), tie_breaker((ballot, self.0.id)));
         self.publish_catalog(&slots);
         Ok(self.0.facts.enqueue_stamped(vec![update]))
     }
@@ -375,7 +379,7 @@ impl Indexes<'_> {
         let until_ms = self.0.mono_ms() + PREPARED_MS;
         let new = || Prepared {
             schema: Arc::clone(&altered.schema),
-            stamp: self.new_stamp(),
+            stamp: (self.0.keyspace.clock.stamp(self.0.clock.wall()), self.0.id),
             until_ms,
         };
         // A poll keeps the first stamp, because a later one would rebuild an index that has not fitted into memory.
@@ -405,9 +409,9 @@ impl Indexes<'_> {
         }
     }
 
-    pub fn change_alias(self, change: AliasChange) -> Result<Option<u64>, String> {
+    pub fn change_alias(self, change: AliasChange, ballot: Hlc) -> Result<Option<u64>, String> {
         let mut slots = self.0.search.definitions.slots.lock();
-        let updates = slots.change_alias(change, self.new_stamp())?;
+        let updates = slots.change_alias(change, (ballot, self.0.id))?;
         self.publish_catalog(&slots);
         Ok(self.0.facts.enqueue_stamped(updates))
     }
@@ -420,10 +424,6 @@ impl Indexes<'_> {
             self.publish_catalog(&slots);
         }
         self.0.facts.enqueue_stamped(updates)
-    }
-
-    fn new_stamp(self) -> Stamp {
-        (self.0.keyspace.clock.stamp(self.0.clock.wall()), self.0.id)
     }
 
     /// Publishes the catalog of these slots, and wakes the indexer. The caller holds the slots' lock.
@@ -443,11 +443,11 @@ impl Indexes<'_> {
 }
 
 /// Creates an index. Returns the ticket to wait for until that is saved. The error is the reply.
-pub fn create_index(node: &Arc<Node>, definition: Definition) -> Result<Option<u64>, String> {
+pub fn create_index(node: &Arc<Node>, definition: Definition, ballot: Hlc) -> Result<Option<u64>, String> {
     node.routing().require_members()?;
     start_indexer(node)?;
     let mut slots = node.search.definitions.slots.lock();
-    let update = slots.create(definition, node.indexes().new_stamp())?;
+    let update = slots.create(definition, (ballot, node.id))?;
     node.indexes().publish_catalog(&slots);
     Ok(node.facts.enqueue_stamped(vec![update]))
 }
@@ -481,12 +481,8 @@ mod tests {
         Definition::parse(OwnedArgv::from_words(words).argv()).unwrap()
     }
 
-    fn deliver(slots: &mut Slots, from: NodeId, update: &StampedUpdate) {
-        let fact = Fact {
-            stamp: (update.hlc, from),
-            value: update.value.clone(),
-        };
-        slots.merge(&update.name, &fact);
+    fn deliver(slots: &mut Slots, (name, fact): &StampedUpdate) {
+        slots.merge(name, fact);
     }
 
     #[test]
@@ -502,12 +498,11 @@ mod tests {
         let mut other = definition("", "f");
         for number in 0..INDEXES_MAX {
             other.name = number.to_string().into();
-            let update = StampedUpdate {
-                name: format!("{PREFIX}other/{number}").into(),
+            let fact = Fact {
+                stamp: (Hlc(1), TWO),
                 value: other.encode().into(),
-                hlc: Hlc(1),
             };
-            deliver(&mut slots, TWO, &update);
+            slots.merge(&format!("{PREFIX}other/{number}").into(), &fact);
         }
         let refusal = slots.create(definition("more", "f"), (Hlc(1), ONE));
         assert!(refusal.unwrap_err().contains("at most 1000"));
@@ -517,24 +512,22 @@ mod tests {
     fn a_drop_wins_over_concurrent_alterations_and_loses_to_the_next_index() {
         let (mut one, mut two) = (Slots::default(), Slots::default());
         let created = one.create(definition("i", "a"), (Hlc(5), ONE)).unwrap();
-        deliver(&mut two, ONE, &created);
+        deliver(&mut two, &created);
         let dropped = one.empty(Some(b"i"), ONE);
         for field in ["b", "c", "d"] {
             let content = Content::Index(definition("i", field));
-            deliver(
-                &mut one,
-                TWO,
-                &two.replace(created.name.clone(), content, TWO),
+            deliver(&mut one,
+                &two.replace(created.0.clone(), content, TWO),
             );
         }
         let mut three = Slots::default();
         let content = Content::Index(definition("i", "e"));
-        deliver(&mut three, TWO, &two.replace(created.name, content, TWO));
-        deliver(&mut two, ONE, &dropped[0]);
+        deliver(&mut three, &two.replace(created.0, content, TWO));
+        deliver(&mut two, &dropped[0]);
         assert!(one.catalog().is_empty() && two.catalog().is_empty());
 
         one.create(definition("next", "a"), (Hlc(6), ONE)).unwrap();
-        deliver(&mut one, NodeId(3), &three.empty(Some(b"i"), NodeId(3))[0]);
+        deliver(&mut one, &three.empty(Some(b"i"), NodeId(3))[0]);
         assert_eq!(one.catalog().len(), 1);
     }
 
@@ -543,13 +536,13 @@ mod tests {
         let (mut one, mut two) = (Slots::default(), Slots::default());
         let earlier = one.create(definition("i", "a"), (Hlc(5), ONE)).unwrap();
         let later = two.create(definition("i", "b"), (Hlc(6), TWO)).unwrap();
-        deliver(&mut one, TWO, &later);
-        deliver(&mut two, ONE, &earlier);
+        deliver(&mut one, &later);
+        deliver(&mut two, &earlier);
         for slots in [&one, &two] {
-            assert_eq!(slots.catalog().get(b"i").unwrap().encode(), later.value);
+            assert_eq!(slots.catalog().get(b"i").unwrap().encode(), later.1.value);
         }
         for update in one.empty(Some(b"i"), ONE) {
-            deliver(&mut two, ONE, &update);
+            deliver(&mut two, &update);
         }
         assert!(one.catalog().is_empty() && two.catalog().is_empty());
     }

@@ -33,8 +33,7 @@ pub(super) async fn change_in_turn(
     let has_rules = resolve(argv).is_some_and(|it| it.is(Trait::CarriesRules));
     let user = argv.get(2).filter(|_| has_rules);
     let before = user.and_then(|user| passwords_of(&sub.worker.node, user));
-    let refusal = With::MinorityRefusal(turn.minority_refusal.as_deref().map(Box::from));
-    let reply = run_here(&mut sub.with([refusal]), argv).await;
+    let reply = run_here(&mut sub.with([With::Mandate(turn.mandate.clone())]), argv).await;
     if ErrorCode::of_reply(&reply).is_some() {
         turn.release();
         return Ok(reply);

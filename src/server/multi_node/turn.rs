@@ -23,6 +23,8 @@ use crate::protocol::turn::{Standing, Step, Ticket, TurnVerdict, is_current, is_
 use crate::replication::rpc;
 use crate::resp::Argv;
 use crate::server::suspend::CLIENT_GONE;
+use crate::session::Mandate;
+use crate::types::Hlc;
 use crate::worker::Worker;
 use crate::worker::rpc::Calls;
 
@@ -157,10 +159,8 @@ pub(super) struct Turn {
     worker: Rc<Worker>,
     ticket: Ticket,
     own_w: Option<u8>,
-    /// The members that must hold the change before its OK.
-    holders: Needs,
-    /// Set if too few members have answered for a change that needs a majority, with the error for one.
-    pub(super) minority_refusal: Option<String>,
+    /// With a ballot, a majority must hold the change before its OK.
+    pub(super) mandate: Mandate,
     _first_of_node: OwnedMutexGuard<()>,
 }
 
@@ -182,12 +182,15 @@ impl Turn {
             worker: Rc::clone(&worker),
             ticket,
             own_w: sub.session.quorum.w,
-            holders: Needs::Nobody,
-            minority_refusal: None,
+            mandate: Ok(None),
             _first_of_node: first.map_err(|_| BUSY)?,
         };
         let (mut step, mut pause, mut free_since) = (Step::Claim, FIRST_PAUSE, sub.now());
+        let is_exclusive =
+            needs == Needs::Majority || resolve(argv).is_some_and(|it| it.is(Trait::RingAdmin));
+        let mut next_ballot = None;
         let result = loop {
+            let ballot = next_ballot.take();
             let round = Round::run(&worker, ticket, step).await;
             let (now, waited) = (sub.now(), sub.now() - began);
             if let Some(limit) = quorum_timeout
@@ -203,11 +206,11 @@ impl Turn {
                 let patience = Duration::from_millis(patience_ms(node));
                 let has_waited = now >= free_since + patience || waited >= timeout;
                 if is_current(round.standings(), has_waited) {
-                    turn.minority_refusal = round.check_quorum(sub, Needs::Majority).err();
-                    let is_of_layout = resolve(argv).is_some_and(|it| it.is(Trait::RingAdmin));
-                    let is_exclusive = needs == Needs::Majority || is_of_layout;
-                    if is_exclusive && turn.minority_refusal.is_none() {
-                        turn.holders = Needs::Majority;
+                    turn.mandate = round.check_quorum(sub, Needs::Majority).map(|()| ballot);
+                    if is_exclusive && turn.mandate == Ok(None) {
+                        // The frames of this round have brought the members' clocks. The next takes ours to them.
+                        next_ballot = Some(node.keyspace.clock.stamp(node.clock.wall()));
+                        continue;
                     }
                     break recheck(sub, argv);
                 } else if waited >= timeout {
@@ -235,12 +238,21 @@ impl Turn {
         Ok(turn)
     }
 
+    /// The ballot of a turn that needs a majority.
+    pub(super) fn ballot(&self) -> Hlc {
+        let ballot = self.mandate.as_ref().ok().copied().flatten();
+        ballot.expect("such a turn begins only with a ballot")
+    }
+
     /// Ends the turn of a change that is saved here, once the reachable members have it. Returns the members that have
     /// not confirmed it. They learn it by gossip.
     pub(super) async fn finish(self) -> Result<Vec<NodeIndex>, String> {
-        let needed = || {
-            let (needed, _) = self.holders.count(&self.worker.node.routing(), self.own_w);
-            needed
+        let needed = || match self.mandate {
+            Ok(Some(_)) => {
+                let (needed, _) = Needs::Majority.count(&self.worker.node.routing(), self.own_w);
+                needed
+            }
+            _ => 0,
         };
         let lacking = spread(&self.worker, self.ticket, Step::Claim, &needed).await;
         self.release();

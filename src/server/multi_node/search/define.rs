@@ -17,6 +17,7 @@ use crate::resp::Argv;
 use crate::search::{Definition, SearchError};
 use crate::server::multi_node::turn::{Needs, Turn, await_saved};
 use crate::server::subrequests::Subrequests;
+use crate::types::Hlc;
 
 /// The pause between two questions to the nodes doubles from the first to the second of these.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
@@ -51,14 +52,15 @@ pub(super) async fn run(
             } => UNDROPPED.to_owned(),
             _ => error,
         })?;
+        let ballot = turn.ballot();
         let queued = match (SearchCall::parse(&node, sub.session, command, argv), &call) {
             (Err(error), _) => Err(error),
-            (Ok(SearchCall::Create(definition)), _) => create(&node, definition),
-            (Ok(SearchCall::Alias(change)), _) => node.indexes().change_alias(change),
+            (Ok(SearchCall::Create(definition)), _) => create(&node, definition, ballot),
+            (Ok(SearchCall::Alias(change)), _) => node.indexes().change_alias(change, ballot),
             (Ok(SearchCall::Alter { old: now, .. }), SearchCall::Alter { old, altered })
                 if is_same(&now, old) =>
             {
-                node.indexes().alter(old, altered.clone())
+                node.indexes().alter(old, altered.clone(), ballot)
             }
             (
                 Ok(SearchCall::Drop {
@@ -119,12 +121,12 @@ fn check_unused(node: &Node, definition: &Definition) -> Result<(), String> {
     }
 }
 
-fn create(node: &Arc<Node>, definition: Definition) -> Result<Option<u64>, String> {
+fn create(node: &Arc<Node>, definition: Definition, ballot: Hlc) -> Result<Option<u64>, String> {
     check_unused(node, &definition)?;
     if node.search.is_full_for(definition.schema.hash()) {
         return Err(INDEXES_FULL.to_owned());
     }
-    create_index(node, with_cutoff(node, definition)?)
+    create_index(node, with_cutoff(node, definition)?, ballot)
 }
 
 /// Applies SKIPINITIALSCAN. The messages that spread the definition take the peers' clocks beyond its time.
