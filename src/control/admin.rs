@@ -78,10 +78,7 @@ impl Control {
             AdminRequest::Plan => {
                 return self.planner().plan().map(|(plan, _)| Some(Box::new(plan)));
             }
-            AdminRequest::Commit {
-                hash,
-                mandate,
-            } => {
+            AdminRequest::Commit { hash, mandate } => {
                 let planner = self.planner();
                 let (plan, next) = planner.plan()?;
                 if hash.len() < HASH_SHOWN || !plan.hash.starts_with(&hash.to_ascii_lowercase()) {

@@ -90,8 +90,10 @@ impl LayoutDriver {
         }
         let partitions = self.node.keyspace.partition_count();
         let known = std::mem::take(&mut self.kept);
-        let decoded = state.layouts().iter().filter_map(|layout| {
-            match decode(&layout.bytes) {
+        let decoded = state
+            .layouts()
+            .iter()
+            .filter_map(|layout| match decode(&layout.bytes) {
                 Ok(decoded) if let Some(same) = known.iter().find(|it| it.id() == decoded.id()) => {
                     Some(Arc::clone(same))
                 }
@@ -108,8 +110,7 @@ impl LayoutDriver {
                     tracing::error!(%error, "failed to decode a layout");
                     None
                 }
-            }
-        });
+            });
         self.kept = decoded.collect();
         let announced = state.facts().with_prefix(PROGRESS_PREFIX);
         let announced =

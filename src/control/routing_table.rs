@@ -209,6 +209,7 @@ fn known(
         reachable,
         unpromised: false,
         capabilities: entry.map_or_default(Capabilities::of),
+        actor: entry.map(|it| it.actor),
         too_old: entry.filter(|it| it.is_too_old()).map(|it| it.actor),
         condition: Condition::default(),
     }

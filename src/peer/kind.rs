@@ -81,6 +81,7 @@ kinds! {
     ZONE_SEAT = 34, "zone-seat", "Like `seat`, for the seats of a zone.";
     EARLY_ANSWER = 35, "early-answer", "The replies to forwarded writes that the receiver's copy completes.";
     HURRY = 36, "hurry", "Asks for the acknowledgements that the receiver holds.";
+    REMOVALS = 37, "removals", "The removals among the next operations that the receiver must remember.";
 }
 
 impl fmt::Debug for FrameKind {

@@ -47,7 +47,7 @@ pub(super) use exact_score::keep_score_exact;
 pub(super) use fold::fold_runs;
 pub use intent_tag::{IntentId, IntentTag, IntentTags};
 use number::Number;
-pub use removed::RemovedCount;
+pub use removed::{PortableCount, RemovedCount};
 
 /// An actor continues its run through a network partition once it has this many in a cell. They are folded only after
 /// its restart, so a link that flaps would otherwise grow a busy counter without bound.

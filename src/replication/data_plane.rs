@@ -336,6 +336,9 @@ impl DataPlane {
                 if !batch.receipts.is_empty() {
                     link.push_receipts(header, batch);
                 }
+                if !batch.removals.is_empty() {
+                    link.push_removals(header, &std::mem::take(&mut batch.removals));
+                }
                 let marks = Marks {
                     stamps: &stamps,
                     awaits: if is_unawaited {

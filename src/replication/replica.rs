@@ -41,6 +41,7 @@ use super::codec::operations::{Acknowledged, learn_actors, put_ack, put_flagged_
 use super::codec::pairing::OFFER;
 use super::data_plane::DataPlane;
 use super::early_replies::EarlyAnswers;
+use crate::engine::keyspace::collection::removed_counters::saved as removals;
 use crate::engine::replication::outbox::PASSED_ON;
 use crate::engine::storage::Searches;
 use crate::engine::storage::wal::payload::key_entry;
@@ -158,6 +159,13 @@ impl Served {
         match frame.header.kind {
             FrameKind::ACTORS => learn_actors(&node, &mut self.actors, frame.body)?,
             FrameKind::RECEIPTS => self.receipts.begin(frame)?,
+            FrameKind::REMOVALS => {
+                let mut entries = Reader::new(frame.body);
+                while !entries.is_empty() {
+                    removals::learn(&node.keyspace, write_batch, now, entries.prefixed()?)
+                        .map_err(|_| Malformed)?;
+                }
+            }
             FrameKind::APPLY => {
                 let stamps = frame.extensions.get(epochs::STAMPS);
                 self.frame_epochs = stamps.map_or(Ok(Epochs::new()), epochs::take_epochs)?;

@@ -28,6 +28,7 @@ impl DataPlane {
         // them as given up, so that no quorum counts them.
         batch.receipts.clear();
         batch.decided.clear();
+        batch.removals.clear();
         self.links.get_mut(to).skip_ops(batch.last, count);
         list_missed(to, &self.routing, &[ops], &mut self.refused);
     }

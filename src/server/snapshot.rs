@@ -11,16 +11,19 @@ use crate::commands::ring::name;
 use crate::engine::replication::routing_table::{NodeIndex, NodeInfo};
 use crate::env::clock::sleep;
 use crate::env::{rng, task};
-use crate::membership::{Capability, Fact};
 use crate::membership::losses::Loss;
+use crate::membership::{Capability, Fact};
 use crate::node::backup::{
     CATCH_UP_TIMEOUT, ClusterAsk, Cursor, NO_INSTANT, NO_SNAPSHOT, NOT_CAUGHT_UP, SILENT_MS,
     SLOW_SYNC, SnapshotSteps,
 };
-use crate::protocol::snapshot::{Answer, Step, after_freeze, after_pause, after_survey, seats_in};
+use crate::protocol::snapshot::{
+    Answer, NamedFloor, Step, after_freeze, after_pause, after_survey, seats_in,
+};
 use crate::replication::rpc;
 use crate::resp::Value;
 use crate::types::{NodeId, PartitionId, WallMs};
+use crate::version::wire::codec;
 use crate::worker::Worker;
 use crate::worker::rpc::Calls;
 
@@ -40,6 +43,8 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(3);
 
 const READ_TIMEOUT: Duration = Duration::from_secs(25);
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
+
+const UNEXPECTED: &str = "a node has sent an unexpected reply";
 
 /// A snapshot that has been taken.
 pub(super) struct Taken {
@@ -297,6 +302,52 @@ pub(super) async fn take(worker: &Rc<Worker>, client: u64) -> Result<Taken, Stri
     Ok(taken)
 }
 
+/// The encoded floors of the client's snapshot, in the order of its partitions.
+async fn floors(worker: &Rc<Worker>, client: u64) -> Result<Vec<u8>, String> {
+    let cursors = &worker.node.snapshots.cursors;
+    let taken = cursors
+        .lock()
+        .get(&client)
+        .map(|it| (it.id, it.seats.clone()));
+    let (id, mut nodes) = taken.ok_or(NO_SNAPSHOT)?;
+    let mut all = vec![NamedFloor::new(); nodes.len()];
+    nodes.sort_unstable();
+    nodes.dedup();
+    let worker = Rc::clone(worker);
+    let round = Round { worker, id, nodes };
+    if round.older_node().is_none() {
+        for answer in round.ask(Step::Floors, SURVEY_TIMEOUT).await? {
+            let Answer::Floors { floors } = answer else {
+                return Err(UNEXPECTED.to_owned());
+            };
+            for (partition, floor) in floors {
+                *all.get_mut(usize::from(partition.0)).ok_or(UNEXPECTED)? = floor;
+            }
+        }
+    }
+    Ok(codec::encode(&all))
+}
+
+/// Gives the seats all restored keys, and then the floors of their backup. The error is the client's reply.
+async fn adopt(worker: &Rc<Worker>, floors: &[NamedFloor]) -> Result<(), String> {
+    let attempt = async |round: &Round, end| {
+        if let Some(older) = round.older_node() {
+            return Ok(Err(format!("ERR {older} runs an older release")));
+        }
+        let node = &worker.node;
+        let seats = if node.routing().alone {
+            vec![node.id; node.keyspace.partition_count().into()]
+        } else {
+            round.ids(&round.catch_up(false, end).await?)?
+        };
+        let floors = floors.to_vec();
+        let step = Step::Adopt { seats, floors };
+        round.ask(step, SURVEY_TIMEOUT).await.map(|_| Ok(()))
+    };
+    let outcome = retry(worker, attempt).await;
+    outcome.map_err(|it| format!("{NOT_CAUGHT_UP}{it}"))?.1
+}
+
 /// The next page of the client's snapshot, as an encoded frame. `None` after the last. An error ends the snapshot.
 pub(super) async fn next_page(
     worker: &Rc<Worker>,
@@ -327,20 +378,24 @@ pub(super) async fn next_page(
             return Ok(Some(frame));
         }
         Ok(None) => Ok(None),
-        Ok(Some(_)) => Err("a node has sent an unexpected reply".to_owned()),
+        Ok(Some(_)) => Err(UNEXPECTED.to_owned()),
         Err(reason) => Err(reason),
     };
     cursors.remove(&client);
     end
 }
 
-/// The reply to RING BACKUP CATCHUP, SNAPSHOT or PAGE.
+/// The reply to RING RESTORED, or to RING BACKUP CATCHUP, SNAPSHOT, FLOORS or PAGE.
 pub(super) async fn reply(worker: &Rc<Worker>, client: u64, ask: ClusterAsk) -> Value {
     let field = |name: &str, number: u64| (Value::Bulk(name.into()), Value::Integer(number as i64));
+    let ok = |()| Value::Simple("OK".to_owned());
     let reply = match ask {
-        ClusterAsk::CatchUp => catch_up(worker)
-            .await
-            .map(|()| Value::Simple("OK".to_owned())),
+        ClusterAsk::CatchUp => catch_up(worker).await.map(ok),
+        ClusterAsk::Adopt(floors) => adopt(worker, &floors).await.map(ok),
+        ClusterAsk::Floors => {
+            let floors = floors(worker, client).await;
+            floors.map(Value::Bulk).map_err(|it| format!("ERR {it}"))
+        }
         ClusterAsk::Snapshot => take(worker, client).await.map(|Taken { time, pause }| {
             Value::Map(vec![
                 field("time_ms", time.0),

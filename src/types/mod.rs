@@ -27,6 +27,8 @@ mod writes;
 pub use cold_sort::{ColdCollect, ColdSort};
 pub use common_bytes::{common_prefix, common_suffix};
 pub use digits::hex;
+#[cfg(test)]
+pub use digits::unhex;
 pub use event_classes::EventClasses;
 pub use fetch::{fetch, fetch_all};
 pub use id::{Actor, ActorIndex, ClusterId, Database, NodeId, PartitionId, Slot, Token};

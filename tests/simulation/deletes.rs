@@ -213,6 +213,19 @@ struct Outage {
     length_ms: u64,
     /// The seat restarts, so only its disk has the failed writes.
     restarts: bool,
+    others: Others,
+}
+
+/// What happens to the other nodes between the removals and the seat's return.
+#[derive(Clone, Copy, Debug)]
+enum Others {
+    Stay,
+    /// They start again together with the seat's return.
+    LosePower,
+    /// The same, after a last flush, so that the commit log has none of the removals.
+    Stop,
+    /// The node that has made the removal of the first line loses its disk.
+    LoseRemover,
 }
 
 /// Returns the lines of [`STRANDED`] whose removed content is back.
@@ -231,12 +244,41 @@ fn revived_by(outage: Outage) -> Vec<String> {
             cluster.kill(SEAT);
         }
         cluster.wait_ms(outage.length_ms).await;
+        match outage.others {
+            Others::Stay => {}
+            Others::LosePower => {
+                (1..outage.nodes).for_each(|it| cluster.lose_power(it));
+                (1..outage.nodes).for_each(|it| cluster.start(it));
+            }
+            Others::Stop => {
+                for node in 1..outage.nodes {
+                    cluster.stop(node, 60_000).await;
+                }
+                (1..outage.nodes).for_each(|it| cluster.start(it));
+            }
+            Others::LoseRemover => {
+                let remover = cluster.owners(&cases[0].0)[1];
+                cluster.kill(remover);
+                cluster.wipe(remover);
+                cluster.start(remover);
+            }
+        }
         cluster.heal();
         if outage.restarts {
             cluster.start(SEAT);
         }
-        cluster.wait_ms(2 * NOTICED_MS).await;
         let mut revived = Vec::new();
+        // No read may show it for a moment either.
+        for node in (0..outage.nodes).cycle().take(12) {
+            for (key, case) in &cases {
+                let shown = run(&cluster, node, case[3], key).await;
+                if !shown.starts_with('-') && !case[4].split(' ').any(|it| it == shown) {
+                    revived.push(format!("{case:?} reads {shown} at {node}"));
+                }
+            }
+            cluster.wait_ms(250).await;
+        }
+        cluster.wait_ms(2 * NOTICED_MS).await;
         for (key, case) in &cases {
             let read = format!("READONLY;{}", case[3]);
             for owner in cluster.owners(key) {
@@ -256,6 +298,7 @@ const LONG_OUTAGE: Outage = Outage {
     nodes: 3,
     length_ms: 25_000,
     restarts: false,
+    others: Others::Stay,
 };
 
 #[test]
@@ -272,6 +315,21 @@ fn nor_does_it_after_a_restart_or_on_five_nodes() {
             nodes,
             length_ms,
             restarts,
+            others: Others::Stay,
+        };
+        assert_eq!(revived_by(outage), [""; 0], "{outage:?}");
+    }
+}
+
+/// Regression: only the removing node knew of a removal, and only in memory.
+#[test]
+#[ignore = "CI: a few seconds"]
+fn nor_does_it_if_the_removing_node_fails_too() {
+    for others in [Others::LosePower, Others::Stop, Others::LoseRemover] {
+        let outage = Outage {
+            length_ms: 8_000,
+            others,
+            ..LONG_OUTAGE
         };
         assert_eq!(revived_by(outage), [""; 0], "{outage:?}");
     }

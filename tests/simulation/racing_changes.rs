@@ -294,6 +294,52 @@ fn a_change_of_an_index_that_a_split_interrupts_waits_for_a_majority() {
     });
 }
 
+/// Cuts a node off once `shows` gets another reply there, which is before its change has reached a peer.
+async fn strand_change(cluster: &Cluster, node: u8, change: &str, shows: &str) {
+    for peer in NODES {
+        cluster.slow(node, peer, 40);
+    }
+    let before = cluster.ask(node, shows).await;
+    let _unanswered = send(cluster, node, change);
+    while cluster.ask(node, shows).await == before {
+        cluster.wait_ms(1).await;
+    }
+    cluster.part(&[node]);
+    cluster.wait_ms(NOTICED_MS).await;
+}
+
+/// Regression: the node's ID or the layout's hash decided which change stayed.
+#[test]
+#[ignore = "CI: several clusters"]
+fn a_change_that_a_split_strands_replaces_no_later_one() {
+    for (cut, other) in [(1, 2), (2, 1), (3, 4), (4, 3)] {
+        script(5, move |cluster| async move {
+            let heal = async || {
+                cluster.heal();
+                cluster.wait_ms(NOTICED_MS).await;
+                until_stable(&cluster, &NODES, 5).await;
+            };
+            assert_eq!(cluster.ask(0, "FT.CREATE i SCHEMA t TAG").await, "OK");
+            let (first, probe) = ("FT.ALTER i SCHEMA ADD first TAG", "FT.TAGVALS i first");
+            strand_change(&cluster, cut, first, probe).await;
+            assert_eq!(
+                cluster.ask(other, "FT.ALTER i SCHEMA ADD later TAG").await,
+                "OK"
+            );
+            heal().await;
+            assert_eq!(
+                race(&cluster, &NODES, "FT.TAGVALS i later").await,
+                ["[]"; 5]
+            );
+
+            strand_change(&cluster, cut, "RING STAGE WEIGHT n1 2 NOW", "RING PLAN").await;
+            assert_eq!(cluster.ask(other, "RING STAGE WEIGHT n2 3 NOW").await, "OK");
+            heal().await;
+            assert_eq!(weights(&cluster, &[1, 2]).await, ["1", "3"], "{cut}");
+        });
+    }
+}
+
 /// The links are slow, so that the two layouts would cross on their way.
 #[test]
 #[ignore = "CI: several clusters"]

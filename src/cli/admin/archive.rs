@@ -9,6 +9,7 @@
 //!   since ID PATH                    since 2: the base of an increment. In 3, these two precede "backup"
 //!   finished TIME                    since 2: when the last record was written
 //!   settings NAME VALUE...           since 3, as are "keys COUNT" and "index BYTES"
+//!   floors BYTES                     optional in 3: the reply of RING BACKUP FLOORS
 //!   end RECORDS [incomplete PARTITIONS NODE...]      a backup without it is truncated. In 3, a last word follows
 //!                                                    with the spans of the index's summary and directory
 //!   recipients DIGEST                only in the index file of a backup with `encryption`
@@ -51,6 +52,7 @@ pub(super) const BEGINS: &[u8] = b"backup";
 pub(super) const INSTANT: &[u8] = b"instant";
 pub(super) const SINCE: &[u8] = b"since";
 pub(super) const SETTINGS: &[u8] = b"settings";
+pub(super) const FLOORS: &[u8] = b"floors";
 const INDEX: &[u8] = b"index";
 const KEYS: &[u8] = b"keys";
 const RECIPIENTS: &[u8] = b"recipients";
@@ -92,6 +94,8 @@ pub(in crate::cli) struct Found {
     pub(super) commands: Vec<Vec<Vec<u8>>>,
     /// Empty before format 3.
     pub(super) settings: settings::Values,
+    /// What the snapshot's partitions had seen (`node::backup::floors`).
+    pub(super) floors: Option<Vec<u8>>,
     /// The number of keys in the snapshot, changed or not. Format 3 has it.
     pub(super) keys: Option<u64>,
     /// It has format 3, so it has an index if it has a snapshot.
@@ -401,6 +405,7 @@ impl Found {
                 self.is_indexed = *version == b"3";
             }
             [INDEX, ..] => {}
+            [FLOORS, floors] => self.floors = Some(floors.to_vec()),
             [RECIPIENTS, digest] => self.recipients = Some(text(digest)),
             [KEYS, count] => self.keys = Some(text(count).parse()?),
             [SETTINGS, pairs @ ..] => {

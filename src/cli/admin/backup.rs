@@ -16,8 +16,8 @@ use self::changes::Changes;
 pub(super) use self::copied::Copied;
 use self::scheduled::Run;
 use super::archive::{
-    BEGINS, Base, Chain, ENDS, FILE_NAME, FINISHED, INCOMPLETE, INDEX_SUFFIX, INSTANT, Recipients,
-    SETTINGS, SINCE, Writer,
+    BEGINS, Base, Chain, ENDS, FILE_NAME, FINISHED, FLOORS, INCOMPLETE, INDEX_SUFFIX, INSTANT,
+    Recipients, SETTINGS, SINCE, Writer,
 };
 use super::location::{Location, Output, after_scheme};
 use super::progress::{Progress, note, size};
@@ -88,10 +88,10 @@ fn word(answer: &Value, field: &str) -> String {
     answer.field(field).map_or_default(Value::plain)
 }
 
-/// Sends RING BACKUP with a request that waits for a catch-up.
-pub(super) fn call_with_catch_up(client: &mut Client, request: &str) -> anyhow::Result<Value> {
+/// Sends a request that waits for a catch-up.
+pub(super) fn call_with_catch_up(client: &mut Client, request: &[&[u8]]) -> anyhow::Result<Value> {
     client.set_read_timeout(CATCH_UP_TIMEOUT + COMMAND_TIMEOUT)?;
-    let reply = client.call(&["RING", "BACKUP", request])?;
+    let reply = client.call(request)?;
     client.set_read_timeout(COMMAND_TIMEOUT)?;
     Ok(reply)
 }
@@ -305,6 +305,10 @@ impl<'a> Backup<'a> {
                 header.push(owned(&[SINCE, newest.found.id.as_bytes(), bytes]));
                 copied.since = Some(path);
             }
+            // An older release has none. After any other error, reading the snapshot fails too.
+            if let Value::Bulk(floors) = self.client.call(&["RING", "BACKUP", "FLOORS"])? {
+                rest.push(owned(&[FLOORS, &floors]));
+            }
             copied.partitions = map.len() as u64;
             let missed = map.iter().filter(|row| {
                 let owners = row
@@ -365,7 +369,7 @@ impl<'a> Backup<'a> {
             "it is of one node".clone_into(&mut copied.why_no_instant);
             return Ok(copied);
         }
-        match call_with_catch_up(&mut self.client, "SNAPSHOT")? {
+        match call_with_catch_up(&mut self.client, &[b"RING", b"BACKUP", b"SNAPSHOT"])? {
             Value::Error(text) if ErrorCode::of(&text) == ErrorCode::NoPerm => bail!("{text}"),
             Value::Error(text) => {
                 let reason = text.strip_prefix(NO_INSTANT);

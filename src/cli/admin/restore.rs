@@ -17,6 +17,7 @@ use self::outcome::Outcome;
 use self::sender::Sender;
 use super::Access;
 use super::archive::{Chain, Found, Identities};
+use super::backup::call_with_catch_up;
 use super::capacity::Capacity;
 use super::copies::{self, Copies};
 use super::documents::{has_json, warn_of_dapr};
@@ -175,6 +176,9 @@ pub(super) fn restore(
     outcome.chosen = chosen;
     outcome.incomplete = (found.incomplete.len() + found.unread_hints.len()) as u64;
     outcome.lacks_settings = args.apply_config && found.settings.is_empty();
+    if is_whole && args.mode() == Mode::Merge && !outcome.is_incomplete() {
+        adopt_floors(client, found)?;
+    }
     // Otherwise after the keys, so that the activation brings them to all owners.
     let activated = activated.unwrap_or_else(|| apply(client, Difference::is_new_strong_policy));
     apply(client, |it| it.kind == Kind::Setting)?;
@@ -197,6 +201,20 @@ pub(super) fn restore(
     outcome.elapsed_ms = progress.elapsed_ms();
     receipt.issue_unless(outcome.is_incomplete())?;
     Ok(outcome)
+}
+
+/// Gives another cluster the floors of a backup, all of whose keys it has merged.
+fn adopt_floors(client: &mut Client, found: &Found) -> anyhow::Result<()> {
+    let status = client.call(&["RING", "STATUS"])?;
+    let is_own = found.is_of(&status.field("cluster").map_or_default(Value::plain));
+    if let Some(floors) = found.floors.as_deref().filter(|_| !is_own)
+        && let Value::Error(error) = call_with_catch_up(client, &[b"RING", b"RESTORED", floors])?
+    {
+        note(&format!(
+            "the restored keys will keep their tombstones, until a repeated restore succeeds in this step: {error}"
+        ));
+    }
+    Ok(())
 }
 
 /// Whether the backup's cluster had the JSON and search commands.

@@ -1,4 +1,4 @@
-//! RING BACKUP, LASTBACKUP and RESTORE, which `dynamo admin backup` and `restore` send (`docs/backup.md`).
+//! RING BACKUP, LASTBACKUP, RESTORE and RESTORED, which `dynamo admin backup` and `restore` send.
 
 use super::number;
 use super::repair::known_partition;
@@ -9,6 +9,7 @@ use crate::node::backup::{Ask, ClusterAsk, Page, RestoreTarget, Restored, Restor
 use crate::node::control::last_backup::{due_fact, time_fact};
 use crate::resp::{Argv, Reply};
 use crate::types::WallMs;
+use crate::version::wire::codec;
 
 /// A backup's time comes from another clock. One that is further ahead is a mistake, such as a wrong unit.
 const AHEAD_MAX_MS: u64 = 3_600_000;
@@ -18,6 +19,7 @@ pub(super) fn backup(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let of_cluster = [
         ("CATCHUP", ClusterAsk::CatchUp),
         ("SNAPSHOT", ClusterAsk::Snapshot),
+        ("FLOORS", ClusterAsk::Floors),
         ("PAGE", ClusterAsk::Page),
     ];
     if let Some((_, ask)) = of_cluster.into_iter().find(|it| args.take(it.0)) {
@@ -38,6 +40,13 @@ pub(super) fn backup(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
         Ask::Partition(id)
     };
     Ok(Flow::Wait(Wait::Backup(ask)))
+}
+
+pub(super) fn restored(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
+    let floors = codec::decode(Args::new(argv, 2).bytes()?);
+    let floors = floors.map_err(|it| format!("ERR {}", it.describe("floors")))?;
+    context.node.routing().require_members()?;
+    Ok(Flow::Wait(Wait::ClusterBackup(ClusterAsk::Adopt(floors))))
 }
 
 pub(super) fn last_backup(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
@@ -69,7 +78,7 @@ pub(in crate::commands) fn opens_bulk(command: &Command, argv: Argv<'_>) -> Opti
     let last = argv.iter().next_back()?;
     let is = |word: &str| last.eq_ignore_ascii_case(word.as_bytes());
     match (command.is(Trait::Restores), argv.len()) {
-        (false, _) if is("PAGE") || is("NEXT") || is("CATCHUP") => None,
+        (false, _) if ["PAGE", "NEXT", "CATCHUP", "FLOORS"].into_iter().any(is) => None,
         (false, _) if is("SNAPSHOT") => Some(" SNAPSHOT"),
         (true, 5) if is("DRYRUN") => None,
         (true, 5..) if is("REPLACE") => Some(" REPLACE"),

@@ -292,6 +292,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
                     Arg::word("hints", "HINTS"),
                     Arg::word("next", "NEXT"),
                     Arg::word("snapshot", "SNAPSHOT"),
+                    Arg::word("floors", "FLOORS"),
                     Arg::word("page", "PAGE"),
                     Arg::word("catchup", "CATCHUP"),
                 ],
@@ -366,6 +367,17 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[CommandSpec {
             traits: &[Trait::Restores, Trait::AuditedInBulk],
             cells: Cells::Own(backup::cold_key),
             run: backup::restore,
+            ..RING
+        },
+        CommandSpec {
+            name: "restored",
+            arity: 3,
+            flags: WAITS,
+            summary: "Internal: lets the keys of a completely restored backup lose their tombstones.",
+            complexity: "O(N), N keys that differ between the owners",
+            args: &[Arg::string("floors")],
+            traits: &[Trait::Audited],
+            run: backup::restored,
             ..RING
         },
         CommandSpec {

@@ -29,12 +29,13 @@ pub mod tombstones;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 
 use crate::engine::keyspace::Keyspace;
+use crate::engine::keyspace::collection::removed_counters::Outage;
 use crate::engine::keyspace::locked::views::Watermarks;
 use crate::engine::sim_hooks::observer;
 use crate::engine::storage::wal::barrier::{FloorLimits, Moment};
@@ -96,8 +97,8 @@ pub struct NodeFloors {
     split_until: AtomicU64,
     /// A copy of whether the horizon has any partition with stranded writes.
     awaits_stranded: AtomicBool,
-    /// The memory of the removals that are remembered for those writes.
-    pub removed_bytes: AtomicUsize,
+    /// The state of the removals that are remembered for those writes.
+    pub removals: Outage,
     /// A tombstone waits for the horizon, so the driver should try to move it. The driver resets this.
     pub awaits_horizon: AtomicBool,
     /// The least W that a client of this node has chosen, or `u8::MAX`. Clients of an unreachable node may do the same.

@@ -89,11 +89,13 @@ pub struct OfKey {
     pub missed: Vec<NodeId>,
 }
 
-/// The hints and missed lists that recovery has read.
+/// What recovery has read for the return of other owners.
 #[derive(Debug, Default)]
 pub struct Restored {
     hints: hints::Replay,
     missed: missed_keys::Replay,
+    /// The entries of `removed_counters`.
+    pub removals: Vec<Vec<u8>>,
 }
 
 impl Restored {
@@ -103,6 +105,7 @@ impl Restored {
         match kind {
             EntryKind::HINT => self.hints.apply(hints::decode_entry(bytes).ok()?),
             EntryKind::MISSED => self.missed.apply(missed_keys::decode_entry(bytes).ok()?),
+            EntryKind::REMOVAL => self.removals.push(bytes.to_vec()),
             _ => {}
         }
         Some(())
@@ -123,7 +126,7 @@ impl Default for Handoff {
 impl Handoff {
     /// Installs the recovered state. The machines learn the owners at the first `step`.
     pub fn restore(&self, restored: Restored) {
-        let Restored { hints, missed } = restored;
+        let Restored { hints, missed, .. } = restored;
         let machines = &mut *self.0.lock();
         machines.book = hints.finish(hint_limits(), Owners::default(), hint_faults());
         machines.missed = missed.finish(MissedLimits::default(), Owners::default());

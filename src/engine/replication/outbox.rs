@@ -56,6 +56,8 @@ pub struct Batch {
     large: Vec<LargeEntry>,
     /// The encoded receipts of the forwarded writes among the operations.
     pub receipts: Vec<u8>,
+    /// The removals among the operations that the node must remember (`removed_counters`), each with its length.
+    pub removals: Vec<u8>,
     /// For each partition in which some of those writes decide, the epoch of the first.
     pub decided: Vec<(PartitionId, Epoch)>,
     /// The bytes of keys and data in repairs. They are not new writes, so the lag between zones leaves them out.

@@ -75,6 +75,8 @@ pub struct NodeInfo {
     pub unpromised: bool,
     /// The capabilities that it announced at its last start.
     pub capabilities: Capabilities,
+    /// The actor in its member entry.
+    pub actor: Option<Actor>,
     /// Set if its member entry is that of a release before the previous one, to the actor in that entry. Until a newer
     /// entry arrives, this node exchanges no data with it, and ignores its seat frames.
     pub too_old: Option<Actor>,
@@ -299,6 +301,7 @@ impl RoutingTable {
                 reachable: true,
                 unpromised: false,
                 capabilities: Capabilities::all(),
+                actor: None,
                 too_old: None,
                 condition: Condition::default(),
             }],

@@ -19,7 +19,6 @@
 
 use super::restore::{Restored, parse_portable};
 use super::saved_key::is_live;
-use crate::engine::keyspace::collection::removed_counters::KeyRemovals;
 use crate::engine::keyspace::locked::Readiness;
 use crate::engine::keyspace::portable::Portable;
 use crate::engine::{Absorbed, Incoming, Locked, Place};
@@ -71,7 +70,6 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
         let unchanged = self.why_unchanged(&saved);
         // The digest tells a change of the versions from one of only the history.
         let before = self.digest();
-        let removals = KeyRemovals::of(self.keys, place, key).set_aside();
         // An exact write is never restamped. So restored versions keep their dots, even if a sibling shadows them.
         self.keys.batch.set_exact(true);
         let absorbed = if self.is_addition(&saved.record) {
@@ -92,9 +90,6 @@ impl<'l, 'a> RestoreTarget<'l, 'a> {
         let has_restored = saved.is_live
             && matches!(absorbed, Ok(Absorbed::Changed { .. }))
             && self.digest() != before;
-        if let Some(removals) = removals {
-            KeyRemovals::of(self.keys, place, key).put_back(removals, has_restored);
-        }
         match absorbed.map_err(|error| format!("ERR {error}"))? {
             Absorbed::Cold => Err("TRYAGAIN the key is not loaded; nothing was written".to_owned()),
             // A value that has only added to the key's history is not restored.

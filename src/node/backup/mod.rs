@@ -15,6 +15,7 @@
 
 mod claims;
 mod elements;
+mod floors;
 mod frozen;
 mod merge;
 mod reading;
@@ -43,6 +44,7 @@ pub use snapshot::{ClusterSnapshots, Cursor, SLOW_SYNC, SnapshotSteps};
 use super::Node;
 use crate::engine::replication::routing_table::RoutingTable;
 use crate::protocol::seat::Standing;
+use crate::protocol::snapshot::NamedFloor;
 use crate::types::{PartitionId, WallMs};
 
 /// The most open snapshots. Each prevents the LSM tree from discarding superseded data.
@@ -80,14 +82,18 @@ pub enum Ask {
 }
 
 /// What a connection asks of the whole cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClusterAsk {
     /// That every majority of owners gets the writes that were acknowledged before.
     CatchUp,
     /// A snapshot.
     Snapshot,
+    /// The floors of that snapshot's partitions.
+    Floors,
     /// The next page of that snapshot.
     Page,
+    /// That it adopts the floors of a backup which it has restored completely.
+    Adopt(Vec<NamedFloor>),
 }
 
 /// A part of a backup.

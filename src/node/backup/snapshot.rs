@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::floors;
 use super::frozen::{Context, Frozen};
 use super::{CATCH_UP_TIMEOUT, OVER_DISK_LIMIT, READINGS_MAX, is_authoritative, on_reader_thread};
 use crate::engine::Keyspace;
@@ -37,7 +38,7 @@ use crate::env::clock::sleep;
 use crate::node::Node;
 use crate::node::repair::anti_entropy::CatchUp;
 use crate::protocol::seat::Epoch;
-use crate::protocol::snapshot::{Answer, Frame, Step};
+use crate::protocol::snapshot::{Answer, Frame, NamedFloor, Step};
 use crate::protocol::transaction::TransactionId;
 use crate::protocol::transaction::ledger::Field;
 use crate::types::injected::{Bug, is_injected};
@@ -74,6 +75,7 @@ pub struct Cursor {
 /// The unread partitions that this node has frozen for one snapshot.
 struct Open {
     partitions: BTreeMap<PartitionId, Frozen>,
+    floors: Vec<(PartitionId, NamedFloor)>,
     renewed_ms: u64,
     /// The disk limit has ended the snapshot.
     is_cancelled: bool,
@@ -243,6 +245,14 @@ impl<'n> SnapshotSteps<'n> {
                 snapshots.end_pause(id);
                 seats.map(|_| Answer::Done)
             }
+            Step::Floors => {
+                let floors = snapshots.open.lock().get(&id).map(|it| it.floors.clone());
+                (floors.map(|floors| Answer::Floors { floors })).ok_or_else(|| GONE.to_owned())
+            }
+            Step::Adopt { seats, floors } => {
+                let adopted = floors::adopt(self.node, &seats, &floors).await;
+                adopted.map(|()| Answer::Done)
+            }
             Step::Read { partition } => {
                 let node = Arc::clone(self.node);
                 let read = move || node.snapshots.read_frozen(&node.keyspace, id, partition);
@@ -410,8 +420,9 @@ impl<'n> SnapshotSteps<'n> {
             .map(|at| self.node.keyspace.lock_unless_busy(*at));
         let mut locks = locks.collect::<Result<Vec<_>, _>>().map_err(|_| BUSY)?;
         let context = Arc::new(Context::of(&self.node.keyspace));
-        let mut partitions = BTreeMap::new();
+        let (mut partitions, mut floors) = (BTreeMap::new(), Vec::new());
         for (at, partition) in seats.iter().zip(&mut locks) {
+            floors.push((*at, floors::at_freeze(&self.node.keyspace, partition)));
             let frozen = Frozen::new(self.node, *at, partition, Arc::clone(&context));
             partitions.insert(*at, frozen);
         }
@@ -419,6 +430,7 @@ impl<'n> SnapshotSteps<'n> {
         drop(locks);
         let open = Open {
             partitions,
+            floors,
             renewed_ms: self.node.mono_ms(),
             is_cancelled: false,
         };

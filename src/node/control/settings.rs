@@ -502,7 +502,7 @@ mod tests {
 
     fn merge_all(facts: &mut Registers, at: u64, updates: Vec<FactUpdate>) {
         for (name, value) in updates {
-            let stamp = (Hlc(at), NodeId(1));
+            let stamp = (crate::types::Hlc(at), NodeId(1));
             facts.merge_fact(name, Fact { stamp, value });
         }
     }

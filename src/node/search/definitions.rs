@@ -196,7 +196,11 @@ impl Slots {
             return Err("Alias conflicts with an existing index name".to_owned());
         }
         if let Some(slot) = self.latest(|it| it.is_alias(&alias.name)) {
-            return Ok(vec![self.replace(slot, Content::Alias(alias), tie_breaker(now))]);
+            return Ok(vec![self.replace(
+                slot,
+                Content::Alias(alias),
+                tie_breaker(now),
+            )]);
         }
         if catalog.aliases.len() >= ALIASES_MAX {
             return Err(format!(
@@ -348,7 +352,12 @@ fn tie_breaker((ballot, node): Stamp) -> NodeId {
 // `Indexes` wraps the node, so `self.0` is the `Node` from here on.
 impl Indexes<'_> {
     /// Replaces a definition, unless it has changed.
-    pub fn alter(self, old: &Definition, altered: Definition, ballot: Hlc) -> Result<Option<u64>, String> {
+    pub fn alter(
+        self,
+        old: &Definition,
+        altered: Definition,
+        ballot: Hlc,
+    ) -> Result<Option<u64>, String> {
         let mut slots = self.0.search.definitions.slots.lock();
         let catalog = self.0.search.definitions.catalog();
         let held = catalog.get(&old.name).map(|it| it.schema.hash());
@@ -356,7 +365,11 @@ impl Indexes<'_> {
             return Err(RIVAL.to_owned());
         }
         let slot = slots.latest(|it| it.is_index(&old.name)).ok_or(RIVAL)?;
-        let update = slots.replace(slot, Content::Index(altered), tie_breaker((ballot, self.0.id)));
+        let update = slots.replace(
+            slot,
+            Content::Index(altered),
+            tie_breaker((ballot, self.0.id)),
+        );
         self.publish_catalog(&slots);
         Ok(self.0.facts.enqueue_stamped(vec![update]))
     }
@@ -443,7 +456,11 @@ impl Indexes<'_> {
 }
 
 /// Creates an index. Returns the ticket to wait for until that is saved. The error is the reply.
-pub fn create_index(node: &Arc<Node>, definition: Definition, ballot: Hlc) -> Result<Option<u64>, String> {
+pub fn create_index(
+    node: &Arc<Node>,
+    definition: Definition,
+    ballot: Hlc,
+) -> Result<Option<u64>, String> {
     node.routing().require_members()?;
     start_indexer(node)?;
     let mut slots = node.search.definitions.slots.lock();
@@ -516,9 +533,7 @@ mod tests {
         let dropped = one.empty(Some(b"i"), ONE);
         for field in ["b", "c", "d"] {
             let content = Content::Index(definition("i", field));
-            deliver(&mut one,
-                &two.replace(created.0.clone(), content, TWO),
-            );
+            deliver(&mut one, &two.replace(created.0.clone(), content, TWO));
         }
         let mut three = Slots::default();
         let content = Content::Index(definition("i", "e"));

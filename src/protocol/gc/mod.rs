@@ -37,7 +37,8 @@
 //! 6. It crashes and loses the end of its log. A floor is logged after the writes that it covers,
 //!    so it is lost with them.
 //! 7. It raises the entry of a retired actor, or of one that has dropped its own writes. It has then
-//!    merged every such write that any member holds (`retirement.rs`). ∎
+//!    merged every such write that any member holds (`retirement.rs`).
+//! 8. It adopts the floor of a backup. It has merged all of that backup's records, so this is like event 3. ∎
 //!
 //! It follows that:
 //!

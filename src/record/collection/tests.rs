@@ -17,6 +17,7 @@ use super::stored::Head;
 use super::*;
 use crate::datatypes::position;
 use crate::record::counter::{summed_values, winner};
+use crate::types::unhex;
 use crate::types::{Actor, ActorIndex, Hlc};
 use crate::version::mint;
 use crate::version::{Dot, Floor};
@@ -506,15 +507,6 @@ fn malformed_deltas_and_headers_are_rejected() {
     }
 }
 
-fn fixture(text: &str) -> Vec<u8> {
-    let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();
-    let pair = |pair: &[u8]| {
-        let text = std::str::from_utf8(pair).expect("hex");
-        u8::from_str_radix(text, 16).expect("hex")
-    };
-    digits.chunks(2).map(pair).collect()
-}
-
 /// `encode_new` must produce the same bytes as `encode_changed`.
 #[test]
 fn both_encoders_give_the_same_delta_for_a_new_collection() {
@@ -558,7 +550,7 @@ fn both_encoders_give_the_same_delta_for_a_new_collection() {
 
 #[test]
 fn version_1_of_the_delta_and_version_2_of_the_head_still_open() {
-    let bytes = fixture(include_str!("../../../tests/fixtures/delta_v1_set.hex"));
+    let bytes = unhex(include_str!("../../../tests/fixtures/delta_v1_set.hex"));
     let delta = Delta::decode(&bytes).expect("the fixture decodes");
     let mut history = History::default();
     history.insert(
@@ -580,7 +572,7 @@ fn version_1_of_the_delta_and_version_2_of_the_head_still_open() {
     delta.encode(&mut again);
     assert_eq!(again, bytes);
 
-    let bytes = fixture(include_str!("../../../tests/fixtures/delta_v2_counter.hex"));
+    let bytes = unhex(include_str!("../../../tests/fixtures/delta_v2_counter.hex"));
     let delta = Delta::decode(&bytes).expect("the fixture decodes");
     let read = summed_values(Kind::Hash, &delta.cells[0].versions, &actors());
     assert_eq!(read[0].value.as_deref(), Some(&b"6"[..]));
@@ -588,7 +580,7 @@ fn version_1_of_the_delta_and_version_2_of_the_head_still_open() {
     delta.encode(&mut again);
     assert_eq!(again, bytes);
 
-    let bytes = fixture(include_str!(
+    let bytes = unhex(include_str!(
         "../../../tests/fixtures/collection_v2_head.hex"
     ));
     let head = Head::decode(&bytes).expect("the fixture decodes");
@@ -601,7 +593,7 @@ fn version_1_of_the_delta_and_version_2_of_the_head_still_open() {
     head.encode(&mut again);
     assert_eq!(again, bytes);
 
-    let bytes = fixture(include_str!(
+    let bytes = unhex(include_str!(
         "../../../tests/fixtures/collection_v2_cell.hex"
     ));
     let mut collection = head.into_collection(KEY);
@@ -614,7 +606,7 @@ fn version_1_of_the_delta_and_version_2_of_the_head_still_open() {
         (element.dot(), element.bytes()),
         (Dot::new(ActorIndex(0), Hlc(9)), &b"v"[..])
     );
-    let bytes = fixture(include_str!(
+    let bytes = unhex(include_str!(
         "../../../tests/fixtures/collection_v2_counting_cell.hex"
     ));
     collection
@@ -636,7 +628,7 @@ fn version_1_of_the_delta_and_version_2_of_the_head_still_open() {
 /// A large collection is usable with only its header, and loads cells on demand.
 #[test]
 fn a_header_with_a_digest_is_usable_without_its_cells() {
-    let bytes = fixture(include_str!(
+    let bytes = unhex(include_str!(
         "../../../tests/fixtures/collection_v2_head_digested.hex"
     ));
     let head = Head::decode(&bytes).expect("the fixture decodes");
@@ -650,7 +642,7 @@ fn a_header_with_a_digest_is_usable_without_its_cells() {
     assert!(set.is_partial() && set.count(Kind::Set) == 300 && !set.is_plain());
     assert!(!set.loaded().knows(Kind::Set, b"x") && !set.loaded().knows(Kind::Set, b"y"));
     let digest = set.digest(actors().entries());
-    let cell = fixture(include_str!(
+    let cell = unhex(include_str!(
         "../../../tests/fixtures/collection_v2_cell.hex"
     ));
     set.loading()
@@ -680,7 +672,7 @@ fn a_header_with_a_digest_is_usable_without_its_cells() {
 /// Regression test: names that were once looked up and absent used memory for as long as the set received writes.
 #[test]
 fn adding_a_member_frees_its_absence_marker() {
-    let bytes = fixture(include_str!(
+    let bytes = unhex(include_str!(
         "../../../tests/fixtures/collection_v2_head_digested.hex"
     ));
     let head = Head::decode(&bytes).expect("the fixture decodes");

@@ -3,7 +3,8 @@
 use super::number::Number;
 use super::{Annotation, Counts, Run, Versions, active_runs, overwrite_notes, winner};
 use crate::record::{Kind, Version};
-use crate::types::{Hlc, WallMs};
+use crate::types::{Actor, Hlc, WallMs};
+use crate::version::wire::codec::wire_struct;
 use crate::version::{ActorTable, Dot, Floor, History};
 
 /// A counter as it was removed.
@@ -18,7 +19,68 @@ pub struct RemovedCount {
     pub complete_at: Hlc,
 }
 
+/// A [`RemovedCount`] that names actors by their IDs.
+#[derive(Debug)]
+pub struct PortableCount {
+    notes: Vec<PortableNote>,
+    stamp: Hlc,
+    complete_at: Hlc,
+}
+
+#[derive(Debug)]
+struct PortableNote {
+    actor: Actor,
+    last: Hlc,
+    began: Hlc,
+    amount: u64,
+}
+
+wire_struct!(PortableCount {
+    notes,
+    stamp,
+    complete_at
+});
+wire_struct!(PortableNote {
+    actor,
+    last,
+    began,
+    amount
+});
+
 impl RemovedCount {
+    pub fn portable(&self, actors: &ActorTable) -> PortableCount {
+        let notes = self.notes.iter().map(|it| PortableNote {
+            actor: actors
+                .actor(it.dot.actor)
+                .expect("the table has every index in use"),
+            last: it.dot.hlc,
+            began: it.began,
+            amount: it.amount,
+        });
+        PortableCount {
+            notes: notes.collect(),
+            stamp: self.stamp,
+            complete_at: self.complete_at,
+        }
+    }
+
+    /// A link names its actors before it uses them, so a note lacks one only if this node has lost part of its log.
+    pub fn from_portable(count: &PortableCount, actors: &ActorTable) -> Self {
+        let notes = count.notes.iter().filter_map(|it| {
+            let (actor, hlc) = (actors.index(it.actor)?, it.last);
+            Some(Annotation {
+                dot: Dot { actor, hlc },
+                began: it.began,
+                amount: it.amount,
+            })
+        });
+        Self {
+            notes: notes.collect(),
+            stamp: count.stamp,
+            complete_at: count.complete_at,
+        }
+    }
+
     pub fn of(kind: Kind, removed: &[Version]) -> Self {
         let mut count = Self::default();
         if let Some(any) = removed.first() {

@@ -8,6 +8,7 @@ use crate::record::codec::*;
 use crate::record::counter::{Annotation, Run};
 use crate::record::{Counts, Kind, Record, Version};
 use crate::types::injected::{Bug, inject_bug};
+use crate::types::unhex;
 use crate::types::{Hlc, WallMs};
 
 fn encoded(record: &Record) -> Vec<u8> {
@@ -16,17 +17,9 @@ fn encoded(record: &Record) -> Vec<u8> {
     bytes
 }
 
-fn fixture(hex: &str) -> Vec<u8> {
-    let digits: Vec<u32> = hex.chars().filter_map(|c| c.to_digit(16)).collect();
-    digits
-        .chunks(2)
-        .map(|pair| (pair[0] * 16 + pair[1]) as u8)
-        .collect()
-}
-
 /// Asserts that the fixture decodes to `record`, and that `record` encodes to the fixture.
 fn assert_frozen(hex: &str, record: &Record) {
-    let bytes = fixture(hex);
+    let bytes = unhex(hex);
     assert_eq!(encoded(record), bytes, "this record's encoding has changed");
     assert_eq!(decode(&bytes).as_ref(), Ok(record));
 }

@@ -154,6 +154,14 @@ impl Link {
         batch.receipts.shrink_to(SPARE_BYTES_MAX);
     }
 
+    /// Sends the removals of the next group. They are not retained either.
+    pub fn push_removals(&mut self, header: &Header, removals: &[u8]) {
+        if self.up {
+            let body = |out: &mut Vec<u8>| out.extend_from_slice(removals);
+            put_extended(header, FrameKind::REMOVALS, &[], &mut self.out, body);
+        }
+    }
+
     /// Gives up a group of operations without sending it.
     pub fn skip_ops(&mut self, last: u64, count: u32) {
         self.writes.last = last;

@@ -405,6 +405,7 @@ impl World {
             reachable: up.contains(&id),
             unpromised: false,
             capabilities: crate::membership::Capabilities::all(),
+            actor: None,
             too_old: None,
             gone: false,
             condition: crate::engine::replication::routing_table::Condition::default(),

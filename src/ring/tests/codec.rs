@@ -4,19 +4,12 @@ use proptest::prelude::*;
 
 use super::{grown, member, ungrouped};
 use crate::ring::{BadLayout, Layout, decode, encode};
+use crate::types::unhex;
 
 fn encoded(layout: &Layout) -> Vec<u8> {
     let mut bytes = Vec::new();
     encode(layout, &mut bytes);
     bytes
-}
-
-fn fixture(hex: &str) -> Vec<u8> {
-    let digits: Vec<u32> = hex.chars().filter_map(|c| c.to_digit(16)).collect();
-    digits
-        .chunks(2)
-        .map(|pair| (pair[0] * 16 + pair[1]) as u8)
-        .collect()
 }
 
 fn founder() -> Layout {
@@ -35,7 +28,7 @@ fn five() -> Layout {
 
 /// Checks that a version 1 fixture decodes to `layout` and encodes to the same bytes.
 fn assert_frozen(hex: &str, layout: &Layout) {
-    let bytes = fixture(hex);
+    let bytes = unhex(hex);
     let opened = decode(&bytes).expect("a fixture must always decode");
     assert_eq!(encoded(&opened), bytes);
     assert_eq!(&opened, layout, "this layout's encoding has changed");

@@ -57,6 +57,8 @@ impl EntryKind {
     pub const RECOUNT: Self = Self(140);
     /// The times from which the next start resumes.
     pub const CLOCK_MARK: Self = Self(141);
+    /// A removal that the node remembers while an owner may hold stranded writes.
+    pub const REMOVAL: Self = Self(142);
 }
 
 /// Flag bit: this entry created the key.

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use super::backups::{FEW_PARTITIONS, repeat, run};
 use super::nodes::{Cluster, Engine, SOON, figure};
+use super::operations::says;
 use crate::common::wire::Reply;
 
 const KEYS: usize = 2_000;
@@ -105,4 +107,37 @@ fn gc_proceeds_while_an_owner_is_down_and_resurrects_nothing() {
         assert!(held.iter().all(BTreeSet::is_empty), "n{}", n + 1);
     }
     until_forgotten(cluster, 0);
+}
+
+/// Regression: no floor covered the actors of another cluster.
+#[test]
+#[ignore = "second tier: slow or timed"]
+fn the_keys_of_another_clusters_backup_lose_their_tombstones() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name).display().to_string();
+    let source = Cluster::start_with(&directory.path().join("source"), 3, FEW_PARTITIONS);
+    source.until_settled();
+    let (port, wire) = (source.address(0).1, &mut source.wire(0));
+    repeat(wire, EARLY as u32, "SET gone:# 1");
+    run(wire, "HINCRBY kept n 1; SET changed 1");
+    says(port, &["backup", &path("first")], 0);
+    run(wire, "HINCRBY kept n 1; SET changed 2; SET added 3");
+    says(
+        port,
+        &["backup", &path("second"), "--since", &path("first")],
+        0,
+    );
+    drop(source);
+
+    let sooner = ["repair.interval_ms=200", "repair.forget_after_ms=1200"];
+    let target = Cluster::start_with(&directory.path().join("target"), 3, &sooner);
+    let (port, wire) = (target.address(0).1, &mut target.wire(1));
+    says(port, &["restore", &path("first")], 0);
+    repeat(wire, EARLY as u32, "DEL gone:#");
+    until_forgotten(&target, EARLY);
+    // The later backup brings its new writes, and reports the deleted keys as forgotten.
+    says(port, &["restore", &path("second")], 2);
+    assert_eq!(run(wire, "HGET kept n"), "2");
+    assert_eq!(run(wire, "MGET changed added"), "2 3");
+    assert_eq!(run(wire, "DBSIZE"), "3");
 }

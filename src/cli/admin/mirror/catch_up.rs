@@ -74,7 +74,7 @@ impl CatchUp {
 
 /// Why a read may miss an acknowledged write.
 fn find_obstacle(source: &Endpoint<'_>, client: &mut Client) -> anyhow::Result<Option<String>> {
-    match call_with_catch_up(client, "CATCHUP")? {
+    match call_with_catch_up(client, &[b"RING", b"BACKUP", b"CATCHUP"])? {
         Value::Error(text) if text.starts_with(NOT_CAUGHT_UP) => {
             return Ok(Some(text.replacen(NOT_CAUGHT_UP, "", 1)));
         }

@@ -3,11 +3,13 @@
 //! An increment carries the total of its actor's *run*, and a removed element has no place for a *note* of how much of
 //! that run the removal has seen (`record/counter.rs`). So the seat that removes a counter remembers the notes. If the
 //! element returns, that node adds a version with them, under the lock of the merge. Its own clients thus never see the
-//! removed count again, and other nodes only until that write arrives.
+//! removed count again.
 //!
-//! - For a local key, that write comes from another site. Every removal is remembered, for 10 to 20 s.
-//! - For an ordinary key, it is *stranded*: an earlier seat began it as it failed. Removals are remembered from an
-//!   owner's failure until its data has been compared.
+//! - For a local key, the write that brings it back comes from another site. The seat remembers every removal, for 10
+//!   to 20 s, and other nodes show the count until its notes arrive.
+//! - For an ordinary key, that write is *stranded*: an earlier seat began it as it failed. Removals are remembered from
+//!   an owner's failure until its data has been compared (`outage`). They are logged and sent with their delta
+//!   (`saved`), so they survive a restart, and every read quorum has an owner that knows them.
 //!
 //! Without a split, a seat has seen every acknowledged write of an ordinary key. So it also remembers the time of the
 //! removal, and drops any earlier version that arrives. That covers the values that HINCRBYFLOAT and HEXPIRE copy, and
@@ -16,16 +18,19 @@
 //! A concurrent change of the TTL copies the value to which a counter was set. The seat replaces that by 0. That
 //! applies to a local string too, whose tombstone outranks the copy only until the next increment.
 
+mod outage;
+pub mod saved;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 
-use crate::engine::keyspace::Place;
+pub use self::outage::Outage;
 use crate::engine::keyspace::locked::Locked;
 use crate::engine::keyspace::locked::views::Watermarks;
 use crate::engine::keyspace::partition::Space;
-use crate::engine::repair::gc::NodeFloors;
+use crate::engine::keyspace::{Keyspace, Place};
 use crate::record::collection::delta::Delta;
 use crate::record::collection::{Arrival, ElementRef};
 use crate::record::counter::RemovedCount;
@@ -49,7 +54,7 @@ const ENTRY_BYTES: usize = 200;
 const WHOLE_KEY: (Kind, Bytes) = (Kind::Deadline, Bytes::new());
 
 /// The removed counters of one key, by type and element.
-type Counts = BTreeMap<(Kind, Bytes), RemovedCount>;
+pub type Counts = BTreeMap<(Kind, Bytes), RemovedCount>;
 
 /// The recent removals in one database of a partition.
 #[derive(Debug, Default)]
@@ -57,22 +62,20 @@ pub struct RemovedCounters {
     /// Those of local keys, for the previous period and the current one.
     periods: [BTreeMap<Box<[u8]>, Counts>; 2],
     period: u64,
-    /// Those of ordinary keys. They stay for a period after `held_at`, when stranded writes were last awaited.
+    /// Those of ordinary keys.
     held: BTreeMap<Box<[u8]>, Counts>,
-    held_at: WallMs,
 }
 
 impl RemovedCounters {
-    /// Forgets the old removals of a space. Call it several times in a period.
-    pub fn age(space: &mut Space, now: WallMs, floors: &NodeFloors) {
+    /// Forgets the old removals of a space. Call it several times in a period, with the result of
+    /// [`Outage::tend`].
+    pub fn age(space: &mut Space, now: WallMs, keeps_held: bool) {
         space.removed_counters.take_if(|all| {
             if std::mem::replace(&mut all.period, now.0 / PERIOD_MS) != all.period {
                 let [previous, current] = &mut all.periods;
                 *previous = std::mem::take(current);
             }
-            if floors.awaits_stranded() {
-                all.held_at = now;
-            } else if now.0 >= all.held_at.0 + PERIOD_MS {
+            if !keeps_held {
                 all.held.clear();
             }
             all.held.is_empty() && all.periods.iter().all(BTreeMap::is_empty)
@@ -180,10 +183,9 @@ impl<'l, 'a> KeyRemovals<'l, 'a> {
             self.locked.watermarks().doubted_epoch(self.place)?,
             self.locked.keyspace,
         );
-        let used = keyspace.floors.removed_bytes.load(Relaxed);
-        let limit = Threshold::RemovedBytes.limit(used, HELD_BYTES_MAX);
+        let (used, limit) = room(keyspace)?;
         // The writes of a strong key cannot be stranded.
-        if used >= limit || keyspace.policies.load().is_strong(self.key) {
+        if keyspace.policies.load().is_strong(self.key) {
             return None;
         }
         selection.own = (used >= limit / 2).then(|| (keyspace.actor(), epoch));
@@ -195,11 +197,15 @@ impl<'l, 'a> KeyRemovals<'l, 'a> {
         Some(selection)
     }
 
-    /// Remembers a field or a member that a command has removed.
+    /// Remembers a field or a member that a command has removed. The caller must [`Self::publish`] what this adds to
+    /// `unpublished`, so that the log gets a long key once, and not for each element.
     #[inline]
-    pub fn note(mut self, kind: Kind, element: ElementRef<'_>) {
+    pub fn note(mut self, kind: Kind, element: ElementRef<'_>, unpublished: &mut Counts) {
         if let Some(selection) = self.select(removal_time) {
-            self.remember(selection.count_of(kind, element).into_iter().collect());
+            let counts = selection.count_of(kind, element).into_iter().collect();
+            if self.keep(&counts) {
+                join(unpublished, &counts);
+            }
         }
     }
 
@@ -266,7 +272,7 @@ impl<'l, 'a> KeyRemovals<'l, 'a> {
             Counts::new()
         };
         drop(ours);
-        self.remember(counts);
+        self.remember(&counts);
         Ok(())
     }
 
@@ -278,7 +284,7 @@ impl<'l, 'a> KeyRemovals<'l, 'a> {
     ) {
         let ours = self.locked.collection_at(self.place, self.key);
         let counts = ours.map(|it| selection.counts_of(&it, is_removed));
-        self.remember(counts.unwrap_or_default());
+        self.remember(&counts.unwrap_or_default());
     }
 
     /// Remembers a string counter that a command is about to replace. Its notes need no memory, but its value does.
@@ -286,7 +292,7 @@ impl<'l, 'a> KeyRemovals<'l, 'a> {
     pub fn note_string(self, record: &Record) {
         let count = RemovedCount::of(Kind::String, record.siblings());
         if count.has_value() {
-            self.remember(Counts::from([((Kind::String, Bytes::new()), count)]));
+            self.remember(&Counts::from([((Kind::String, Bytes::new()), count)]));
         }
     }
 
@@ -307,58 +313,53 @@ impl<'l, 'a> KeyRemovals<'l, 'a> {
         });
     }
 
-    fn remember(self, counts: Counts) {
-        if counts.is_empty() {
-            return;
+    fn remember(mut self, counts: &Counts) {
+        if self.keep(counts) {
+            self.publish(counts);
         }
-        let (now, is_local) = (self.locked.now, self.locked.batch.has_local_keys());
+    }
+
+    /// Remembers the removals of the current command in memory. Returns whether they must be published.
+    fn keep(&mut self, counts: &Counts) -> bool {
+        if counts.is_empty() {
+            return false;
+        }
+        let (batch, key) = (&self.locked.batch, self.key);
+        if batch.has_local_keys() {
+            let [_, current] = &mut self.all().periods;
+            join(current.entry(key.into()).or_default(), counts);
+            return false;
+        }
         // The notes of a draft or a dry run are dropped with its copies.
-        let batch = &self.locked.batch;
-        let is_kept = !batch.runs_on_copies() && batch.command.captured.is_none();
-        let floors = &self.locked.keyspace.floors;
+        let is_real = !batch.runs_on_copies() && batch.command.captured.is_none();
+        self.hold(counts, is_real);
+        is_real
+    }
+
+    /// Adds removals of an ordinary key.
+    fn hold(&mut self, counts: &Counts, is_real: bool) {
+        let (keyspace, now, key) = (self.locked.keyspace, self.locked.now, self.key);
+        let known = self.all().held.entry(key.into()).or_default();
+        if is_real {
+            let new = counts.keys().filter(|name| !known.contains_key(*name));
+            let bytes: usize = new.map(|(_, name)| ENTRY_BYTES + name.len()).sum();
+            let key_bytes = if known.is_empty() { key.len() } else { 0 };
+            let outage = &keyspace.floors.removals;
+            outage.bytes.fetch_add(key_bytes + bytes, Relaxed);
+            outage.extend(keyspace.clock.last().next(), now);
+        }
+        join(known, counts);
+    }
+
+    fn all(&mut self) -> &mut RemovedCounters {
+        let period = self.locked.now.0 / PERIOD_MS;
         let all = &mut self.locked.space_mut(self.place.partition).removed_counters;
-        let all = all.get_or_insert_with(|| {
+        all.get_or_insert_with(|| {
             Box::new(RemovedCounters {
-                period: now.0 / PERIOD_MS,
+                period,
                 ..RemovedCounters::default()
             })
-        });
-        let [_, mut keys] = all.periods.each_mut();
-        if !is_local {
-            if is_kept {
-                let known = all.held.get(self.key);
-                let new = counts
-                    .keys()
-                    .filter(|name| known.is_none_or(|it| !it.contains_key(*name)));
-                let bytes: usize = new.map(|(_, name)| ENTRY_BYTES + name.len()).sum();
-                let key_bytes = known.map_or(self.key.len(), |_| 0);
-                floors.removed_bytes.fetch_add(key_bytes + bytes, Relaxed);
-            }
-            (keys, all.held_at) = (&mut all.held, now);
-        }
-        let known = keys.entry(self.key.into()).or_default();
-        for (name, count) in counts {
-            known.entry(name).or_default().join(&count);
-        }
-    }
-
-    /// Sets an ordinary key's removals aside for the merge of a backup, whose old versions are no stranded writes.
-    pub fn set_aside(self) -> Option<Counts> {
-        let all = &mut self.locked.space_mut(self.place.partition).removed_counters;
-        all.as_mut()?.held.remove(self.key)
-    }
-
-    /// Undoes `set_aside`, under the same lock. If the merge `has_restored` versions, the removals have not seen all
-    /// earlier ones, and a later merge must not drop those.
-    pub fn put_back(self, mut counts: Counts, has_restored: bool) {
-        if has_restored {
-            for count in counts.values_mut() {
-                count.complete_at = Hlc(0);
-            }
-        }
-        if let Some(all) = &mut self.locked.space_mut(self.place.partition).removed_counters {
-            all.held.insert(self.key.into(), counts);
-        }
+        })
     }
 
     /// Whether a removal is remembered that can end a plain value too.
@@ -372,22 +373,31 @@ impl<'l, 'a> KeyRemovals<'l, 'a> {
 
     /// What is remembered of the elements that a merge brings.
     pub fn among(self, cells: &[Cell]) -> Counts {
-        let (floors, mut found) = (&self.locked.keyspace.floors, Counts::new());
-        let all = &self.locked.space_mut(self.place.partition).removed_counters;
-        let maps = all
-            .iter()
-            .flat_map(|it| it.periods.iter().chain([&it.held]));
-        for known in maps.filter_map(|it| it.get(self.key)) {
-            for name in cells.iter().map(|it| (it.kind, it.element.clone())) {
-                let whole = known.get(&WHOLE_KEY).filter(|_| is_countable(name.0));
-                for count in known.get(&name).into_iter().chain(whole) {
-                    found.entry(name.clone()).or_default().join(count);
-                }
+        let (keyspace, mut found) = (self.locked.keyspace, Counts::new());
+        let Some(all) = &self.locked.space_mut(self.place.partition).removed_counters else {
+            return found;
+        };
+        let mut add = |known: &Counts, cell: &Cell| {
+            let name = (cell.kind, cell.element.clone());
+            let whole = known.get(&WHOLE_KEY).filter(|_| is_countable(cell.kind));
+            for count in known.get(&name).into_iter().chain(whole) {
+                found.entry(name.clone()).or_default().join(count);
             }
+        };
+        for known in all.periods.iter().filter_map(|it| it.get(self.key)) {
+            cells.iter().for_each(|cell| add(known, cell));
         }
-        // A split may have begun unnoticed, and its other side may have acknowledged the earlier versions.
+        let floors = &keyspace.floors;
+        if let Some(known) = all.held.get(self.key) {
+            let writers = floors.removals.writers(&keyspace.actors.read());
+            let may_be_stranded = |it: &Version| writers.contains(&it.dot.actor);
+            let cells = cells.iter();
+            let cells = cells.filter(|it| it.versions.iter().any(may_be_stranded));
+            cells.for_each(|cell| add(known, cell));
+        }
+        // The other side of a split may have acknowledged the earlier versions.
         for count in found.values_mut() {
-            if count.complete_at <= floors.split_until() {
+            if !floors.removals.was_unsplit(count.complete_at, floors) {
                 count.complete_at = Hlc(0);
             }
         }
@@ -406,12 +416,13 @@ impl<'l, 'a> KeyRemovals<'l, 'a> {
         let Some(kind) = shown.filter(|it| is_countable(*it)) else {
             return;
         };
+        let writers = locked.keyspace.floors.removals.writers(&actors());
         write_in_merge(locked, key, |locked| {
             let mut change = locked
                 .change(key, kind)
                 .expect("the key shows a live collection of this type");
             for ((_, element), count) in counts.iter().filter(|((of, _), _)| *of == kind) {
-                change.discount(element, count);
+                change.discount(element, count, &writers);
             }
         });
     }
@@ -436,6 +447,19 @@ fn write_in_merge(locked: &mut Locked<'_>, key: &[u8], write: impl FnOnce(&mut L
     }
 }
 
+/// The memory that the removals of ordinary keys use, and its limit. `None`: no further one is remembered.
+fn room(keyspace: &Keyspace) -> Option<(usize, usize)> {
+    let used = keyspace.floors.removals.bytes.load(Relaxed);
+    let limit = Threshold::RemovedBytes.limit(used, HELD_BYTES_MAX);
+    (used < limit).then_some((used, limit))
+}
+
+fn join(known: &mut Counts, counts: &Counts) {
+    for (name, count) in counts {
+        known.entry(name.clone()).or_default().join(count);
+    }
+}
+
 fn is_countable(kind: Kind) -> bool {
     matches!(kind, Kind::Hash | Kind::SortedSet)
 }
@@ -449,6 +473,8 @@ fn removal_time(locked: &mut Locked<'_>) -> Hlc {
 mod tests {
     use super::*;
     use crate::engine::keyspace::fixture::Fixture;
+    use crate::protocol::gc::horizon::Time;
+    use crate::types::{Actor, hex, unhex};
 
     fn removals<'l, 'a>(locked: &'l mut Locked<'a>) -> KeyRemovals<'l, 'a> {
         let place = locked.locks.place(b"key");
@@ -468,9 +494,9 @@ mod tests {
         let mut remember = |field: &'static str, is_dry_run: bool| {
             fixture.run(|locked| {
                 locked.batch.command.captured = is_dry_run.then(Box::default);
-                removals(locked).remember(removal(field));
+                removals(locked).remember(&removal(field));
                 locked.batch.command.captured = None;
-                locked.keyspace.floors.removed_bytes.load(Relaxed)
+                locked.keyspace.floors.removals.bytes.load(Relaxed)
             })
         };
         assert_eq!(remember("a", false), 3 + ENTRY_BYTES + 1);
@@ -480,16 +506,21 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_stays_complete_unless_a_backup_restores_versions() {
-        Fixture::new(1, false).run(|locked| {
-            removals(locked).remember(removal("a"));
-            let mut counts = removals(locked).set_aside().unwrap();
-            for (has_restored, complete_at) in [(false, Hlc(9)), (true, Hlc(0))] {
-                assert!(!removals(locked).are_held());
-                removals(locked).put_back(counts, has_restored);
-                counts = removals(locked).set_aside().unwrap();
-                assert_eq!(counts.values().next().unwrap().complete_at, complete_at);
-            }
-        });
+    fn stored_removals_open_and_are_stored_alike() {
+        let stored = include_str!("../../../../tests/fixtures/removal_v1.hex");
+        let mut fixture = Fixture::new(1, false);
+        fixture.keyspace.actors.lock().intern(Actor(7));
+        for line in stored.lines() {
+            let batch = &mut fixture.write_batch;
+            saved::learn(&fixture.keyspace, batch, fixture.now, &unhex(line)).unwrap();
+        }
+        let entries = saved::changed(&fixture.keyspace).unwrap();
+        let entries: Vec<String> = entries.iter().map(|(_, it)| hex(it)).collect();
+        assert_eq!(entries, Vec::from_iter(stored.lines()));
+        assert!(saved::changed(&fixture.keyspace).is_none());
+        let floors = &fixture.keyspace.floors;
+        floors.observe_split(0, Time::END, Some(Vec::new()));
+        let was_unsplit = |time| floors.removals.was_unsplit(Hlc(time), floors);
+        assert_eq!([5, 9, 21].map(was_unsplit), [false, true, false]);
     }
 }

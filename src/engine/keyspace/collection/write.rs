@@ -31,7 +31,7 @@ use std::ops::Range;
 use smallvec::SmallVec;
 
 use super::finish::CollectionWrite;
-use super::removed_counters::KeyRemovals;
+use super::removed_counters::{Counts, KeyRemovals};
 use crate::datatypes::position::{self, Position};
 use crate::engine::keyspace::Place;
 use crate::engine::keyspace::locked::Locked;
@@ -42,8 +42,8 @@ use crate::record::collection::delta::Written;
 use crate::record::collection::{Brief, Element, ElementRef, ElementValue, RunRules, Stood};
 use crate::record::counter::{IntentTag, IntentTags, RemovedCount};
 use crate::record::{Collection, Kind};
-use crate::types::Hlc;
 use crate::types::injected::{Bug, inject, is_injected};
+use crate::types::{ActorIndex, Hlc};
 use crate::version::{Dot, Floor, History, Mint, mint};
 
 const OPENED_FOR_WRITE: &str = "taken in hand by `change`, and held until the end";
@@ -83,6 +83,8 @@ pub struct Change<'c, 'a> {
     adds_only: bool,
     /// This write has put all elements of a new collection, and `changed` does not list them.
     is_filled: bool,
+    /// The removed elements that the log and the replicas must remember too.
+    removals: Counts,
     /// The singleton cells that were changed or removed.
     single: SmallVec<Kind, 1>,
     /// Something was put or removed. Otherwise `finish` only gives the collection back.
@@ -165,16 +167,22 @@ impl Change<'_, '_> {
     fn note_removed(&mut self, removed: &Element) {
         self.note(removed.name());
         if matches!(self.kind, Kind::Hash | Kind::SortedSet) {
-            KeyRemovals::of(self.locked, self.place, self.key).note(self.kind, removed.into());
+            let removals = KeyRemovals::of(self.locked, self.place, self.key);
+            removals.note(self.kind, removed.into(), &mut self.removals);
         }
     }
 
-    /// Takes what this node has removed out of an element, if it has returned there.
-    pub(super) fn discount(&mut self, element: &[u8], count: &RemovedCount) {
+    /// Takes what was removed out of an element, if it has returned there. Only `writers` can have stranded a write.
+    pub(super) fn discount(
+        &mut self,
+        element: &[u8],
+        count: &RemovedCount,
+        writers: &[ActorIndex],
+    ) {
         let (kind, keyspace) = (self.kind, self.locked.keyspace);
         let before = self.collection().versions(kind, element);
         let mut versions = before.clone();
-        versions.retain(|it| !count.precedes_removal(it));
+        versions.retain(|it| !(count.precedes_removal(it) && writers.contains(&it.dot.actor)));
         let has_returned = count.has_returned(&versions);
         if !has_returned && versions.len() == before.len() {
             return;
@@ -406,6 +414,9 @@ impl Change<'_, '_> {
         }
         let delta = self.draft_or_encode(&collection, has_put);
         let (locked, place) = (&mut *self.locked, self.place);
+        if !self.removals.is_empty() {
+            KeyRemovals::of(locked, place, self.key).publish(&self.removals);
+        }
         locked
             .watermarks()
             .trim_clock(place.partition, &mut collection);

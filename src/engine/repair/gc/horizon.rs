@@ -231,13 +231,13 @@ impl<'n> HorizonInputs<'n> {
         let awaits_stranded = !routing.alone && !horizon.stranded.is_empty();
         inject!(Bug::StrandedWriteRevives, awaits_stranded = false);
         floors.awaits_stranded.store(awaits_stranded, Relaxed);
-        if !awaits_stranded {
-            floors.removed_bytes.store(0, Relaxed);
-        }
         // A single node has no concurrent writes to wait for.
         if routing.alone && !is_split {
             horizon.advance(now);
         }
+        drop(horizon);
+        let actors = routing.nodes.iter().filter_map(|it| it.actor);
+        floors.removals.observe(actors, awaits_stranded);
     }
 }
 

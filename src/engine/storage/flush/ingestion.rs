@@ -17,6 +17,7 @@ use std::time::Duration;
 use super::dirty::Collected;
 use super::flusher::Flusher;
 use super::retained::Retained;
+use crate::engine::keyspace::collection::removed_counters::saved as removals;
 use crate::engine::storage::disk_full::NO_ROOM;
 use crate::engine::storage::metadata::clock_mark::ClockMark;
 use crate::engine::storage::metadata::meta;
@@ -245,7 +246,11 @@ impl Flusher<'_> {
             (meta::APPLIED, number(sealed)),
         ];
         let mut all = Vec::from(all.map(|(name, value)| (name.to_vec(), value)));
-        // Hints and missed lists must outlive the log segments that hold their entries.
+        // Removals, hints and missed lists must outlive the log segments that hold their entries.
+        if let Some(removals) = removals::changed(keyspace) {
+            let removals = (!removals.is_empty()).then(|| meta::encode_handoff(&removals));
+            all.push((meta::REMOVALS.to_vec(), removals));
+        }
         if let Some(missed) = keyspace.handoff.changed_missed() {
             let missed = meta::encode_handoff(&missed);
             all.push((meta::HANDOFF.to_vec(), Some(missed)));

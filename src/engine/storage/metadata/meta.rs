@@ -36,6 +36,8 @@ pub(in crate::engine::storage) const SWEEP: &[u8] = b"sweep";
 pub(in crate::engine::storage) const CELLS: &[u8] = b"cells";
 /// Missed lists.
 pub(in crate::engine::storage) const HANDOFF: &[u8] = b"handoff";
+/// The removals that the node remembers.
+pub(in crate::engine::storage) const REMOVALS: &[u8] = b"removals";
 /// The key prefix of hints.
 pub(in crate::engine::storage) const HINTS: &[u8] = b"hint/";
 
@@ -66,7 +68,7 @@ pub(in crate::engine::storage) fn hint_name(place: HintPlace) -> Vec<u8> {
     name
 }
 
-/// Encodes hints or missed lists as a sequence of log entries.
+/// Encodes hints, missed lists or removals as a sequence of log entries.
 pub(in crate::engine::storage) fn encode_handoff(entries: &[(EntryKind, Vec<u8>)]) -> Vec<u8> {
     let mut out = vec![VERSION];
     for (kind, bytes) in entries {

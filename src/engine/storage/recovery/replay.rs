@@ -231,7 +231,9 @@ impl Replay {
             }
             EntryKind::HASHES => self.hashed.replay(bytes),
             EntryKind::HINT if self.is_lost_hint(bytes) => {}
-            EntryKind::HINT | EntryKind::MISSED => self.handoff.entry(kind, bytes)?,
+            EntryKind::HINT | EntryKind::MISSED | EntryKind::REMOVAL => {
+                self.handoff.entry(kind, bytes)?
+            }
             EntryKind::RECOUNT => self.counts.needs_recount = true,
             EntryKind::CLOCK_MARK => {
                 self.clock_mark = self.clock_mark.max(ClockMark::decode(bytes));

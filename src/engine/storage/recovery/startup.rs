@@ -25,6 +25,7 @@ use self::source::Source;
 use super::replay::{Constants, Replay};
 use crate::config::Durability;
 use crate::engine::ClockAtStart;
+use crate::engine::keyspace::collection::removed_counters::saved as removals;
 use crate::engine::keyspace::partition::Space;
 use crate::engine::keyspace::{Founding, Keyspace};
 use crate::engine::storage::cache::CacheState;
@@ -40,6 +41,7 @@ use crate::engine::storage::metadata::counts::Counts;
 use crate::engine::storage::metadata::meta;
 use crate::engine::storage::metadata::watermarks::LoggedFloors;
 use crate::engine::storage::room::DiskSpace;
+use crate::engine::storage::wal::batch::WriteBatch;
 use crate::engine::storage::wal::{CommitLog, Writer};
 use crate::engine::storage::{DiskEngine, EngineHandles, Storage};
 use crate::env::{Clock, rng, task};
@@ -323,7 +325,7 @@ impl Start {
             flushed,
             policies,
             ceiling,
-            handoff,
+            mut handoff,
             spaces,
             given_up,
             hashed,
@@ -372,6 +374,7 @@ impl Start {
         entries.push((EntryKind::FLOORS, floors));
         // The 0 is the number of lost floors, of which a new keyspace has none.
         keyspace.raise_floors(known.floors(), 0);
+        let removals = std::mem::take(&mut handoff.removals);
         keyspace.handoff.restore(handoff);
         keyspace.flushed.store(Arc::new(flushed));
         keyspace.policies.store(Arc::new(policies));
@@ -389,6 +392,14 @@ impl Start {
         }
         install_memtables(&keyspace, spaces);
         hashed.restore(&keyspace);
+        for entry in removals {
+            // The entry is stored already, so the batch is not committed.
+            if let Err(error) =
+                removals::learn(&keyspace, &mut WriteBatch::unlogged(), self.now, &entry)
+            {
+                tracing::warn!(%error, "ignoring a remembered removal, possibly from a later version");
+            }
+        }
         RecoveredKeyspace {
             keyspace,
             counts,

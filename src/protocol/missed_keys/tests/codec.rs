@@ -5,15 +5,8 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::types::unhex;
 use crate::version::wire::codec::DecodeError;
-
-fn fixture(hex: &str) -> Vec<u8> {
-    let digits: Vec<u32> = hex.chars().filter_map(|c| c.to_digit(16)).collect();
-    digits
-        .chunks(2)
-        .map(|pair| (pair[0] * 16 + pair[1]) as u8)
-        .collect()
-}
 
 fn encoded(entry: &Entry<'_>) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -22,7 +15,7 @@ fn encoded(entry: &Entry<'_>) -> Vec<u8> {
 }
 
 fn assert_frozen(hex: &str, entry: &Entry<'_>) {
-    let bytes = fixture(hex);
+    let bytes = unhex(hex);
     assert_eq!(encoded(entry), bytes, "this entry's encoding has changed");
     assert_eq!(decode_entry(&bytes).as_ref(), Ok(entry));
 }

@@ -113,7 +113,7 @@ fn a_scan_step_that_asks_for_all_elements_loads_them_after_a_sample() {
 #[test]
 fn version_1_of_excerpts_is_still_read_and_written() {
     let frozen = include_str!("../../../../tests/fixtures/excerpt_v1.hex");
-    let frozen: Vec<Vec<u8>> = frozen.lines().map(fixture).collect();
+    let frozen: Vec<Vec<u8>> = frozen.lines().map(unhex).collect();
     let ([lacked, excerpt, changes], kind) = (
         frozen.as_slice().as_array().expect("three"),
         Kind::SortedSet,
@@ -144,7 +144,7 @@ fn version_1_of_excerpts_is_still_read_and_written() {
 #[test]
 fn the_format_of_a_sparse_excerpt_is_frozen() {
     use crate::record::stream::name;
-    let frozen = fixture(include_str!("../../../../tests/fixtures/excerpt_sparse_v1.hex").trim());
+    let frozen = unhex(include_str!("../../../../tests/fixtures/excerpt_sparse_v1.hex").trim());
     let mut stream = Collection::new(History::default(), 1, KEY);
     for (hlc, name) in (1..).zip([
         name::header(),

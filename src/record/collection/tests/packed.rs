@@ -283,7 +283,7 @@ fn the_fixtures_of_format_3_open() {
     ];
     for (sample, digits) in samples().into_iter().zip(fixtures) {
         assert_eq!(hex(&encoded(sample.clone())), digits.trim());
-        let head = Head::decode(&fixture(digits)).expect("it must always open");
+        let head = Head::decode(&unhex(digits)).expect("it must always open");
         assert_eq!(seen(&head.into_collection(KEY)), seen(&sample));
     }
 }

@@ -15,6 +15,7 @@ use smallvec::SmallVec;
 use super::Change;
 use crate::engine::keyspace::Place;
 use crate::engine::keyspace::collection::finish::is_noted;
+use crate::engine::keyspace::collection::removed_counters::Counts;
 use crate::engine::keyspace::collection::slab::Lent;
 use crate::engine::keyspace::locked::{Locked, Refusal};
 use crate::engine::keyspace::write::Author;
@@ -147,6 +148,7 @@ impl<'c, 'a> Change<'c, 'a> {
             written: SmallVec::new(),
             adds_only: true,
             is_filled: false,
+            removals: Counts::new(),
             single: SmallVec::new(),
             touched: false,
             begun: false,

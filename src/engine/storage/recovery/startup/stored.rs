@@ -32,7 +32,7 @@ pub(super) struct Stored {
     pub(super) sweep: bool,
     /// The tree has had elements of collections.
     pub(super) cells: bool,
-    /// The hints and missed lists for other owners, as log entries.
+    /// The hints, missed lists and removals for other owners, as log entries.
     pub(super) handoff: Vec<(EntryKind, Vec<u8>)>,
     /// Log entries up to this sequence number may refer to lost data.
     pub(super) gaps: u64,
@@ -64,6 +64,11 @@ impl Stored {
         };
         counts.needs_recount = get(meta::RECOUNT)?.is_some();
         let mut handoff = or_default(get(meta::HANDOFF)?, meta::decode_handoff, "handoff")?;
+        handoff.extend(or_default(
+            get(meta::REMOVALS)?,
+            meta::decode_handoff,
+            "removals",
+        )?);
         let hints = tree.meta_prefix(meta::HINTS);
         for (_, bytes) in hints.map_err(|error| OpenError::Tree(error, directory.to_owned()))? {
             handoff.extend(meta::decode_handoff(&bytes).ok_or(OpenError::Metadata("hints"))?);
