@@ -227,6 +227,7 @@ impl DataPlane {
         let (named, place, record) = record_entry(entry).ok_or(Malformed)?;
         let history = translated_clock(record, &self.links.get_mut(from).actors);
         Ok(PeerHistory {
+            from,
             database: named.database,
             place,
             key: named.key.into(),

@@ -217,7 +217,7 @@ struct Outage {
 }
 
 /// What happens to the other nodes between the removals and the seat's return.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 enum Others {
     Stay,
     /// They start again together with the seat's return.
@@ -268,8 +268,13 @@ fn revived_by(outage: Outage) -> Vec<String> {
             cluster.start(SEAT);
         }
         let mut revived = Vec::new();
-        // No read may show it for a moment either.
-        for node in (0..outage.nodes).cycle().take(12) {
+        // No read may show it for a moment either, unless the only other copy of the removal is lost.
+        let reads = if outage.others == Others::LoseRemover {
+            0
+        } else {
+            12
+        };
+        for node in (0..outage.nodes).cycle().take(reads) {
             for (key, case) in &cases {
                 let shown = run(&cluster, node, case[3], key).await;
                 if !shown.starts_with('-') && !case[4].split(' ').any(|it| it == shown) {

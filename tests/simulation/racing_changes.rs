@@ -294,14 +294,13 @@ fn a_change_of_an_index_that_a_split_interrupts_waits_for_a_majority() {
     });
 }
 
-/// Cuts a node off once `shows` gets another reply there, which is before its change has reached a peer.
-async fn strand_change(cluster: &Cluster, node: u8, change: &str, shows: &str) {
+/// Cuts a node off once its reply to `probe` lacks `old`, which is before its change has reached a peer.
+async fn strand_change(cluster: &Cluster, node: u8, change: &str, (probe, old): (&str, &str)) {
     for peer in NODES {
         cluster.slow(node, peer, 40);
     }
-    let before = cluster.ask(node, shows).await;
     let _unanswered = send(cluster, node, change);
-    while cluster.ask(node, shows).await == before {
+    while cluster.ask(node, probe).await.contains(old) {
         cluster.wait_ms(1).await;
     }
     cluster.part(&[node]);
@@ -320,8 +319,8 @@ fn a_change_that_a_split_strands_replaces_no_later_one() {
                 until_stable(&cluster, &NODES, 5).await;
             };
             assert_eq!(cluster.ask(0, "FT.CREATE i SCHEMA t TAG").await, "OK");
-            let (first, probe) = ("FT.ALTER i SCHEMA ADD first TAG", "FT.TAGVALS i first");
-            strand_change(&cluster, cut, first, probe).await;
+            let probe = ("FT.TAGVALS i first", "-");
+            strand_change(&cluster, cut, "FT.ALTER i SCHEMA ADD first TAG", probe).await;
             assert_eq!(
                 cluster.ask(other, "FT.ALTER i SCHEMA ADD later TAG").await,
                 "OK"
@@ -332,7 +331,8 @@ fn a_change_that_a_split_strands_replaces_no_later_one() {
                 ["[]"; 5]
             );
 
-            strand_change(&cluster, cut, "RING STAGE WEIGHT n1 2 NOW", "RING PLAN").await;
+            let probe = ("RING STATUS", " change, none");
+            strand_change(&cluster, cut, "RING STAGE WEIGHT n1 2 NOW", probe).await;
             assert_eq!(cluster.ask(other, "RING STAGE WEIGHT n2 3 NOW").await, "OK");
             heal().await;
             assert_eq!(weights(&cluster, &[1, 2]).await, ["1", "3"], "{cut}");

@@ -51,10 +51,8 @@ pub fn reap_due(
     locks: &dyn KeyLocks,
 ) -> usize {
     let partitions = from_random_start(keyspace, write_batch);
-    let keeps_removals = keyspace
-        .floors
-        .removals
-        .tend(&keyspace.floors, write_batch, now);
+    let floors = &keyspace.floors;
+    floors.removals.tend(floors, write_batch, now);
     let mut pass = ExpiryPass {
         keyspace,
         write_batch,
@@ -71,7 +69,7 @@ pub fn reap_due(
         // A prepared transaction may extend the TTL of its keys.
         let prepared = LedgerView::of(keyspace, id, &partition).prepared_keys();
         for (database, space) in partition.spaces_mut() {
-            RemovedCounters::age(space, now, keeps_removals);
+            RemovedCounters::age(space, now, &floors.removals);
             pass.expire_keys(id, database, space, &prepared);
             pass.expire_fields(id, database, space, &prepared);
         }

@@ -493,6 +493,7 @@ mod tests {
     use crate::engine::Conflict;
     use crate::env::Clock;
     use crate::membership::{Fact, Facts as Registers};
+    use crate::types::Hlc;
 
     fn node() -> Arc<Node> {
         let mut config = Config::default();
@@ -502,7 +503,7 @@ mod tests {
 
     fn merge_all(facts: &mut Registers, at: u64, updates: Vec<FactUpdate>) {
         for (name, value) in updates {
-            let stamp = (crate::types::Hlc(at), NodeId(1));
+            let stamp = (Hlc(at), NodeId(1));
             facts.merge_fact(name, Fact { stamp, value });
         }
     }

@@ -18,6 +18,21 @@ const RUN_GROWTH: u64 = 4;
 /// Half the time for which other requests wait for a running transaction.
 const ALLOWANCE_MAX_MS: u64 = 15_000;
 
+/// The longest lease, unless a script has run for over half of it.
+const LEASE_MAX_MS: u64 = 15_000;
+
+/// A restart asks for at most this many times the last lease. The attempt may have been long only because its node has
+/// stalled, and a release is easily lost just then.
+const RESTART_GROWTH: u64 = 4;
+
+/// The lease for the restart of an attempt that has taken `took_ms`, of which its commands have run for `running_ms`.
+pub fn lease_of_restart(lease_ms: u64, took_ms: u64, running_ms: u64) -> u64 {
+    let most_ms = LEASE_MAX_MS
+        .min(RESTART_GROWTH * lease_ms)
+        .max(2 * running_ms);
+    (2 * took_ms).min(most_ms).max(lease_ms)
+}
+
 /// The lease of one attempt, at all its seats.
 #[derive(Debug)]
 pub struct Lease {
@@ -86,6 +101,16 @@ mod tests {
         assert!(!lease.renew(MonoMs(300), false));
         assert!(lease.renew(MonoMs(300), true));
         assert!(!lease.renew(MonoMs(500), true));
+    }
+
+    /// Regression: after a stall of 5 s, a lock whose release was lost stayed for 11 s.
+    #[test]
+    fn only_its_own_commands_give_a_restart_a_long_lease_at_once() {
+        assert_eq!(lease_of_restart(400, 5, 0), 400);
+        assert_eq!(lease_of_restart(400, 500, 0), 1_000);
+        assert_eq!(lease_of_restart(400, 5_400, 0), 1_600);
+        assert_eq!(lease_of_restart(6_400, 20_000, 0), LEASE_MAX_MS);
+        assert_eq!(lease_of_restart(400, 20_000, 19_000), 38_000);
     }
 
     #[test]

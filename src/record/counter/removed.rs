@@ -69,7 +69,7 @@ impl RemovedCount {
         let notes = count.notes.iter().filter_map(|it| {
             let (actor, hlc) = (actors.index(it.actor)?, it.last);
             Some(Annotation {
-                dot: Dot { actor, hlc },
+                dot: Dot::new(actor, hlc),
                 began: it.began,
                 amount: it.amount,
             })

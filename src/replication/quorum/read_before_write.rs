@@ -123,6 +123,9 @@ pub(in crate::replication) fn wanted_epoch(
     (promised.node == me).then_some(promised)
 }
 
+/// An owner that stays ahead is asked again after this long, which leaves time for the repair that was requested.
+const ASKS_AGAIN_US: u64 = 200_000;
+
 /// The quorum read of one key before a write.
 #[derive(Debug)]
 pub struct ReadBeforeWrite {
@@ -145,6 +148,8 @@ pub struct ReadBeforeWrite {
     pub(in crate::replication) epoch: Option<Epoch>,
     /// Copies that have seen more than this node's.
     pub(in crate::replication) ahead: Vec<PeerHistory>,
+    /// Set once the answers are enough: when the owners that are still ahead are asked again.
+    pub(in crate::replication) asks_again_us: Option<u64>,
     /// Owners answer even if their versions are equal. One of the previous release does not say that they are, so this
     /// node may never get the history that it reports.
     pub(in crate::replication) wants_copies: bool,
@@ -167,6 +172,7 @@ impl ReadBeforeWrite {
             confirmed: None,
             epoch: None,
             ahead: Vec::new(),
+            asks_again_us: None,
             wants_copies: false,
         }
     }
@@ -211,6 +217,9 @@ impl ReadBeforeWrite {
         plane: &mut DataPlane,
         timed_out: bool,
     ) -> bool {
+        if self.asks_again_us.is_some() {
+            return self.catch_up(plane, timed_out);
+        }
         for (to, number) in std::mem::take(&mut self.open) {
             // With enough answers, the remaining requests are abandoned as after a timeout.
             let status =
@@ -255,12 +264,40 @@ impl ReadBeforeWrite {
         if let Some(confirmed) = self.confirmed.take_if(|_| self.counter.is_met()) {
             confirmed.0.store(plane.node.mono_us(), Relaxed);
         }
+        self.catch_up(plane, timed_out)
+    }
+
+    /// Returns true once no owner is ahead. Two copies can become equal without this node getting the other's history,
+    /// which then only a new answer brings.
+    fn catch_up(&mut self, plane: &mut DataPlane, timed_out: bool) -> bool {
+        for (to, number) in std::mem::take(&mut self.open) {
+            match plane.links.take_read_answer(to, number, timed_out) {
+                Status::Waiting => self.open.push((to, number)),
+                Status::Answered(answer) if answer.counts => {
+                    self.ahead.retain(|copy| copy.from != to);
+                    self.ahead.extend(answer.ahead.map(|ahead| *ahead));
+                }
+                _ => {}
+            }
+        }
         self.ahead.retain_mut(|copy| !copy.poll_caught_up(plane));
         let is_requested = |copy: &PeerHistory| copy.since_us.is_none();
         let gives_up = self.wants_copies
             && !plane.routing.supports(Capability::ReleaseTen)
             && self.ahead.iter().all(is_requested);
-        self.ahead.is_empty() || gives_up || timed_out
+        if self.ahead.is_empty() || gives_up || timed_out {
+            plane.links.forget_reads(&mut self.open);
+            return true;
+        }
+        let now_us = plane.node.mono_us();
+        if now_us >= *self.asks_again_us.get_or_insert(now_us + ASKS_AGAIN_US)
+            && self.open.is_empty()
+        {
+            self.asks_again_us = Some(now_us + ASKS_AGAIN_US);
+            self.unasked = self.ahead.iter().map(|copy| copy.from).collect();
+            self.ask_connected(plane);
+        }
+        false
     }
 
     /// Does this node still hold the claim that it reads for?

@@ -4,6 +4,7 @@
 //! already, so the read waits for them. If they do not arrive, it requests a repair. No repair brings the history of
 //! equal versions, so a coordinator that has asked for that joins it to its own.
 
+use crate::engine::replication::routing_table::NodeIndex;
 use crate::engine::{Locked, Place, WriteBatch};
 use crate::node::repair::anti_entropy::Demand;
 use crate::record::collection::delta::Delta;
@@ -18,6 +19,7 @@ const CATCH_UP_WAIT_US: u64 = 50_000;
 /// A replica's copy that has seen writes which the local copy may lack.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerHistory {
+    pub(in crate::replication) from: NodeIndex,
     pub(in crate::replication) database: Database,
     pub(in crate::replication) place: Place,
     pub(in crate::replication) key: Box<[u8]>,

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::*;
+use crate::replication::quorum::read_before_write::ReadBeforeWrite;
 use crate::replication::read_repair::collections::PeerHistory;
 use crate::types::Actor;
 use crate::version::History;
@@ -79,6 +80,7 @@ fn the_floor_of_a_copy_with_equal_versions_is_not_awaited() {
     let digest = keyspace.digest(database, place, b"s", &peer.plane.actors);
     let digest = digest.expect("the set is in memory");
     let mut ahead = PeerHistory {
+        from: index(2, 1),
         database,
         place,
         key: b"s".as_slice().into(),
@@ -90,6 +92,34 @@ fn the_floor_of_a_copy_with_equal_versions_is_not_awaited() {
         ahead.join_if_equal(&peer.plane, theirs, &mut peer.write_batch);
         assert_eq!(ahead.poll_caught_up(&peer.plane), is_caught_up);
     }
+}
+
+/// Regression: the other copy lost its extra member, so no repair brought its history, and a successor waited for that.
+#[test]
+fn an_owner_that_stays_ahead_is_asked_again() {
+    let mut world = World::of_three();
+    fill(&mut world);
+    world.cut.insert((0, 2));
+    assert_eq!(world.run(0, &["SADD", "s", "brief"]), ":1\r\n");
+    let peer = &mut world.peers[2];
+    let (keyspace, now) = (&peer.node.keyspace, peer.node.clock.wall());
+    let mut keys = Locked::new(keyspace, Database(0), now, &mut peer.write_batch);
+    let place = keyspace.place(b"s");
+    keys.locks.lock_at(place.partition);
+    let mut read = ReadBeforeWrite::new(&peer.plane, &keys, place, b"s");
+    drop(keys);
+    read.ask_for_copies();
+    read.unasked.push(index(2, 1));
+    let is_done = |world: &mut World, read: &mut ReadBeforeWrite| {
+        (0..ROUNDS).any(|_| {
+            world.pump();
+            read.advance(&mut world.peers[2].plane, false)
+        })
+    };
+    assert!(!is_done(&mut world, &mut read));
+    assert_eq!(world.run(0, &["SREM", "s", "brief"]), ":1\r\n");
+    read.asks_again_us = Some(0);
+    assert!(is_done(&mut world, &mut read));
 }
 
 /// A node missed the set's deletion but has all later additions. The others have collected the tombstone, so only their

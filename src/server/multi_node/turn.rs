@@ -212,6 +212,10 @@ impl Turn {
                         next_ballot = Some(node.keyspace.clock.stamp(node.clock.wall()));
                         continue;
                     }
+                    // The members may have changed since the first check.
+                    if let (Needs::Majority, Err(error)) = (needs, &turn.mandate) {
+                        break Err(error.clone());
+                    }
                     break recheck(sub, argv);
                 } else if waited >= timeout {
                     break Err(BEHIND.to_owned());

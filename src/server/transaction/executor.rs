@@ -23,6 +23,7 @@ use crate::node::transaction::{FAILOVER_MS, age, is_in_failover};
 use crate::protocol::transaction::batches::groups;
 use crate::protocol::transaction::commit::AttemptOutcome;
 use crate::protocol::transaction::error::TransactionError;
+use crate::protocol::transaction::lease::lease_of_restart;
 use crate::protocol::transaction::message::Terms;
 use crate::protocol::transaction::repeat::Restart;
 use crate::protocol::transaction::{Key, LockId};
@@ -35,11 +36,8 @@ use crate::worker::Worker;
 use crate::worker::transactions::{Class, Finish, Lister, Queued, Quorums};
 
 /// The shortest lease on a LAN. A key stays locked this long if its executor dies, so it is well below the request
-/// timeout. A restart asks for twice the time that the last attempt took.
+/// timeout.
 pub(super) const LEASE_MS: u64 = 400;
-
-/// The longest lease, unless a script has run for over half of it.
-pub(super) const LEASE_MAX_MS: u64 = 15_000;
 
 /// A batch waits this long for locks. Then the jobs that are not blocked go on without the others.
 const BATCH_WAIT_MS: u64 = 100;
@@ -348,8 +346,7 @@ async fn run(running: &mut Running, mut jobs: Vec<Queued>, mut approach: Approac
         }
         node.transactions.stats.count_restart(reason, jobs.len());
         let took_ms = (node.clock.now() - began).as_millis() as u64;
-        let most_ms = LEASE_MAX_MS.max(2 * attempt.running.as_millis() as u64);
-        lease_ms = (2 * took_ms).min(most_ms).max(lease_ms);
+        lease_ms = lease_of_restart(lease_ms, took_ms, attempt.running.as_millis() as u64);
         jobs.iter_mut()
             .for_each(|queued| queued.deadline += attempt.running);
         // In a slow queue, further turns could outlast the jobs' timeout.

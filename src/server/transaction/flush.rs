@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::attempt::Attempt;
-use super::executor::{FAILOVER_GRACE, LEASE_MAX_MS, LEASE_MS, PAUSE_MAX, in_doubt};
+use super::executor::{FAILOVER_GRACE, LEASE_MS, PAUSE_MAX, in_doubt};
 use crate::engine::replication::routing_table::NodeIndex;
 use crate::env::clock::sleep;
 use crate::node::Node;
@@ -14,6 +14,7 @@ use crate::node::transaction::{age, new_owner};
 use crate::protocol::transaction::commit::AttemptOutcome;
 use crate::protocol::transaction::error::TransactionError;
 use crate::protocol::transaction::flush::Flush;
+use crate::protocol::transaction::lease::lease_of_restart;
 use crate::protocol::transaction::message::Terms;
 use crate::replication::transaction::MarkerHolder;
 use crate::replication::{FlushQuorum, OVERTIME_MAX, TOO_LATE, rpc};
@@ -86,7 +87,7 @@ pub(in crate::server) async fn flush(
         {
             return Err(error);
         }
-        lease_ms = (2 * (now - began).as_millis() as u64).clamp(lease_ms, LEASE_MAX_MS);
+        lease_ms = lease_of_restart(lease_ms, (now - began).as_millis() as u64, 0);
         // A sloppy intent is slow to recover, so the flush first waits for claims that can succeed.
         is_sloppy |= error == TransactionError::Unseated
             && now + Duration::from_millis(timeout_ms / 2) >= timeout;

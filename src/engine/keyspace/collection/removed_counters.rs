@@ -67,15 +67,14 @@ pub struct RemovedCounters {
 }
 
 impl RemovedCounters {
-    /// Forgets the old removals of a space. Call it several times in a period, with the result of
-    /// [`Outage::tend`].
-    pub fn age(space: &mut Space, now: WallMs, keeps_held: bool) {
+    /// Forgets the old removals of a space. Call it several times in a period.
+    pub fn age(space: &mut Space, now: WallMs, outage: &Outage) {
         space.removed_counters.take_if(|all| {
             if std::mem::replace(&mut all.period, now.0 / PERIOD_MS) != all.period {
                 let [previous, current] = &mut all.periods;
                 *previous = std::mem::take(current);
             }
-            if !keeps_held {
+            if outage.is_over() {
                 all.held.clear();
             }
             all.held.is_empty() && all.periods.iter().all(BTreeMap::is_empty)
@@ -272,7 +271,11 @@ impl<'l, 'a> KeyRemovals<'l, 'a> {
             Counts::new()
         };
         drop(ours);
-        self.remember(&counts);
+        // The caller replicates the deltas only after it has merged them all.
+        let Self { locked, place, key } = self;
+        let was_replicating = locked.batch.set_replicating(true);
+        KeyRemovals::of(locked, place, key).remember(&counts);
+        locked.batch.set_replicating(was_replicating);
         Ok(())
     }
 

@@ -232,7 +232,7 @@ impl Replay {
             EntryKind::HASHES => self.hashed.replay(bytes),
             EntryKind::HINT if self.is_lost_hint(bytes) => {}
             EntryKind::HINT | EntryKind::MISSED | EntryKind::REMOVAL => {
-                self.handoff.entry(kind, bytes)?
+                self.handoff.entry(kind, bytes)?;
             }
             EntryKind::RECOUNT => self.counts.needs_recount = true,
             EntryKind::CLOCK_MARK => {

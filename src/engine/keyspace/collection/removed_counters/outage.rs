@@ -80,11 +80,16 @@ impl Outage {
         self.is_changed.store(true, Relaxed);
     }
 
-    /// Returns whether the removals must stay. Call it several times in a period.
-    pub fn tend(&self, floors: &NodeFloors, batch: &mut WriteBatch, now: WallMs) -> bool {
+    /// Whether the removals may go.
+    pub(super) fn is_over(&self) -> bool {
+        self.state.lock().last.is_none()
+    }
+
+    /// Follows the horizon, and ends the outage. Call it several times in a period.
+    pub fn tend(&self, floors: &NodeFloors, batch: &mut WriteBatch, now: WallMs) {
         let mut state = self.state.lock();
         let Some(last) = state.last else {
-            return false;
+            return;
         };
         let horizon = floors.horizon_for(Hlc(0)).hlc;
         let since = floors.split_until();
@@ -102,11 +107,10 @@ impl Outage {
             (state.last, state.unsplit) = (None, Vec::new());
             self.bytes.store(0, Relaxed);
             self.is_changed.store(true, Relaxed);
-            return false;
+            return;
         }
         drop(state);
         self.log(batch);
-        true
     }
 
     /// Logs the lists, if they have changed.
@@ -140,6 +144,8 @@ impl Outage {
     /// Whether a seat had seen every acknowledged write at this time. A split may have begun before it was noticed.
     pub(super) fn was_unsplit(&self, time: Hlc, floors: &NodeFloors) -> bool {
         let has_time = |(from, to): &(Hlc, Hlc)| *from < time && time <= *to;
-        time > floors.split_until() || self.state.lock().unsplit.iter().any(has_time)
+        // A node that has just started has observed nothing.
+        let since = floors.split_until();
+        Hlc(0) < since && since < time || self.state.lock().unsplit.iter().any(has_time)
     }
 }
