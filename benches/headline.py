@@ -2,13 +2,15 @@
 """Measures the headline figures in one run: one node, three nodes and the recipe, each against Valkey.
 
     benches/headline.py --binary target/release/dynamo --chart benches/chart.svg
+    benches/headline.py --binary target/release/dynamo --baseline "$(.ci/build-release ce9c6b50 --optimised)"
 
 It prints the tables of benches/README.md. Use an idle machine. Any error reply ends the run. The first two set-ups have
 `everysec`, because their Valkey does not fsync each write. durable.py measures the default, `always`.
 
 After a warm-up, dynamo and Valkey take turns in alternating order, and deferred work ends before the next turn begins.
 A rate is the median of the rounds, and the ratio is that of the two rates. CPU is the time per operation of all servers
-of a system, including their deferred work and HAProxy.
+of a system, including their deferred work and HAProxy. A baseline takes turns too, and adds two columns: dynamo's rate
+and CPU over the baseline's.
 
 - One node gets a plain redis-benchmark: its own tests, with 50 connections, one key for each test and values of 3
   bytes.
@@ -47,15 +49,20 @@ PLAIN_TESTS = ["SET", "GET", "INCR", "LPUSH", "SADD", "HSET", "ZADD"]
 DEPTH = 16
 DEPTHS = {1: "", DEPTH: f", pipeline of {DEPTH}"}
 COLUMNS = ["Work", "dynamo, ops/s", "Valkey, ops/s", "Ratio", "In single rounds", "dynamo's CPU, µs", "Valkey's, µs"]
+BASELINE_COLUMNS = ["Rate over the baseline's", "CPU over the baseline's"]
 
 
 def median_rate(samples: Sequence[Sample]) -> float:
     return statistics.median(one.per_second for one in samples)
 
 
+def median_cpu(samples: Sequence[Sample]) -> float:
+    return statistics.median(one.cpu_us for one in samples)
+
+
 def cpu_cell(samples: Sequence[Sample]) -> str:
     """The CPU of all servers and, unless one node took it all, that of the busiest node in brackets."""
-    total = f"{statistics.median(one.cpu_us for one in samples):,.1f}"
+    total = f"{median_cpu(samples):,.1f}"
     if all(one.busiest_us == one.cpu_us for one in samples):
         return total
     return f"{total} ({statistics.median(one.busiest_us for one in samples):,.1f})"
@@ -66,6 +73,7 @@ class Row:
     work: str
     dynamo: list[Sample]
     valkey: list[Sample]
+    baseline: Sequence[Sample] = ()
 
     @property
     def ratio(self) -> float:
@@ -80,6 +88,7 @@ class Row:
             f"{self.ratio:.2f}",
             f"{min(ratios):.2f} to {max(ratios):.2f}",
             *map(cpu_cell, sides),
+            *(f"{of(self.dynamo) / of(self.baseline):.2f}" for of in (median_rate, median_cpu) if self.baseline),
         ]
 
 
@@ -114,8 +123,9 @@ def cluster_rows(lab: Lab, systems: Sequence[System]) -> Iterator[Row]:
     # Transactions gather the seats on one node, so they come last.
     lab.fill(systems, BALANCE)
     transfer = ["EVAL", TRANSFER, "2", KEY, KEY]
-    load = [lab.options.benchmark, *systems[0].benchmark_flags, "-l", "-r", lab.options.keys, *transfer]
-    compare.gather_seats(lab, systems[0], load)
+    for system in systems[0], *systems[2:]:
+        load = [lab.options.benchmark, *system.benchmark_flags, "-l", "-r", lab.options.keys, *transfer]
+        compare.gather_seats(lab, system, load)
     yield Row("A script on two keys", *compare.benchmark(lab, systems, transfer, depth=1))
     yield Row("BullMQ", *compare.take_turns(lab, systems, partial(compare.bullmq_round, lab, "jobs%d", 1)))
 
@@ -124,13 +134,18 @@ def three_nodes(lab: Lab) -> Iterator[Row]:
     return cluster_rows(lab, lab.contenders(EVERYSEC_ENGINE, replicated=True))
 
 
+def recipe_beside(lab: Lab, valkey: System) -> list[System]:
+    baseline = [lab.recipe(lab.options.baseline)] if lab.options.baseline else []
+    return [lab.recipe(), valkey, *baseline]
+
+
 def recipe(lab: Lab) -> Iterator[Row]:
-    return cluster_rows(lab, [lab.recipe(), lab.fsyncing_valkey()])
+    return cluster_rows(lab, recipe_beside(lab, lab.fsyncing_valkey()))
 
 
 def equal_durability(lab: Lab) -> Iterator[Row]:
     """BullMQ has no row, because it cannot send WAITAOF."""
-    systems = [lab.recipe(), lab.waiting_valkey()]
+    systems = recipe_beside(lab, lab.waiting_valkey())
     lab.fill(systems, VALUE)
     for depth, how in DEPTHS.items():
         for name, command in ("SET", SET), ("GET", GET):
@@ -160,6 +175,7 @@ SETUPS = {
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--binary", default="target/release/dynamo")
+    parser.add_argument("--baseline", help="another build, such as the last release")
     parser.add_argument("--setup", action="append", choices=list(SETUPS), help="only this set-up")
     parser.add_argument("--chart", type=pathlib.Path, help="where to write the chart")
     parser.add_argument("--keys", type=int, default=200_000, help="in a cluster")
@@ -168,7 +184,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--seconds", type=float, default=3, help="for each system in one round")
     parser.add_argument("--directory", help="where the servers keep their data")
     programs = Programs(parser, "haproxy")
-    parser.set_defaults(nodes=3, producers=10, baseline=None)
+    parser.set_defaults(nodes=3, producers=10)
     options = parser.parse_args()
     if min(options.keys, options.jobs, options.rounds, options.seconds) <= 0:
         parser.error("--keys, --jobs, --rounds and --seconds must be positive")
@@ -188,9 +204,9 @@ def main() -> None:
     options, began = parse_options(), time.monotonic()
     applications.require_job_libraries("node")
     print_machine(options)
-    groups = []
+    groups, columns = [], COLUMNS + (BASELINE_COLUMNS if options.baseline else [])
     for setup in (SETUPS[name] for name in options.setup or SETUPS):
-        print(f"\n{setup.title}\n\n| {' | '.join(COLUMNS)} |\n{'|---' * len(COLUMNS)}|")
+        print(f"\n{setup.title}\n\n| {' | '.join(columns)} |\n{'|---' * len(columns)}|")
         bars = []
         with Lab(options) as lab:
             for row in setup.measure(lab):
