@@ -246,7 +246,8 @@ pub(super) async fn send_current(
             .then_some(())?;
     }
     let mut sending = Sending::new(worker, index);
-    sending.writers = Writers::ask(worker, to, keys.iter().map(|it| (it.database, &*it.key))).await;
+    let named = keys.iter().map(|it| (it.database, &*it.key));
+    sending.writers = Writers::ask(worker, to, named).await.ok()?;
     let mut loaded = 0;
     for (number, key) in keys.iter().enumerate() {
         if number == loaded {

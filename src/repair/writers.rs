@@ -34,12 +34,13 @@ type Answer = Vec<Option<Vec<Actor>>>;
 pub(super) struct Writers(BTreeMap<Key, Vec<ActorIndex>>);
 
 impl Writers {
-    /// Requests the writers of those keys whose partition has a floor with many entries, or that are in a cache.
+    /// Requests the writers of those keys whose partition has a floor with many entries, or that are in a cache. Fails
+    /// without a connection, because the records would wait for one, and then arrive with the full floor.
     pub(super) async fn ask<'k>(
         worker: &Worker,
         peer: NodeId,
         keys: impl Iterator<Item = (Database, &'k [u8])>,
-    ) -> Self {
+    ) -> Result<Self, RpcError> {
         let (keyspace, mut writers) = (&worker.node.keyspace, Self::default());
         let is_cache = worker.node.engine().is_logged() && keyspace.eviction.has_policy();
         let keys: Vec<Key> = keys
@@ -51,9 +52,11 @@ impl Writers {
             .map(|(database, key)| Key::new(database, key))
             .collect();
         for keys in keys.chunks(REQUEST_KEYS).map(<[Key]>::to_vec) {
-            // Without an answer, the remaining records carry the full floor.
-            let Ok(answer) = worker.call(peer, &rpc::Writers::call(&keys)).await else {
-                break;
+            let answer = match worker.call(peer, &rpc::Writers::call(&keys)).await {
+                Ok(answer) => answer,
+                Err(error @ (RpcError::Unreachable | RpcError::Interrupted)) => return Err(error),
+                // The remaining records carry the full floor.
+                Err(_) => break,
             };
             let actors = keyspace.actors.lock();
             for (key, named) in keys.into_iter().zip(answer) {
@@ -65,7 +68,7 @@ impl Writers {
                 }
             }
         }
-        writers
+        Ok(writers)
     }
 
     /// The entries of `floor` that the peer needs for a key. `None`: it may need all.

@@ -476,13 +476,15 @@ fn dropped_tombstones_do_not_return_from_a_peer_that_has_room_for_them() {
 }
 
 /// Regression: it looked up only one batch of its missed keys. It got a tombstone without the volatile mark for each
-/// further key that had come and gone, and so stalled its writes.
+/// further key that had come and gone, and so stalled its writes. The same happened if a delivery began just before
+/// its connection, which some of the delays bring about.
 #[test]
 #[ignore = "CI: a few seconds"]
 fn a_returning_node_stores_nothing_for_keys_that_it_has_never_had() {
     let lowered: Lowered = "LoadBatchItems=1".parse().unwrap();
-    lowered.apply(|| {
-        script(3, |cluster| async move {
+    let run = |delay_ms: u64| {
+        script(3, move |cluster| async move {
+            cluster.wait_ms(delay_ms).await;
             configure(&cluster, "volatile-lru", &[10 * LIMIT; 3]).await;
             assert_eq!(cluster.ask(0, "SET old v EX 900").await, "OK");
             cluster.wait_ms(10_000).await;
@@ -502,11 +504,12 @@ fn a_returning_node_stores_nothing_for_keys_that_it_has_never_had() {
             for _ in 0..30 {
                 cluster.wait_ms(200).await;
                 let bytes = stored(&cluster, 2).await;
-                assert!(bytes < 100_000, "{bytes}");
+                assert!(bytes < 100_000, "{delay_ms}: {bytes}");
             }
             assert_eq!([cluster.kept(0), cluster.kept(1)], [0, 0]);
             assert!(cluster.versions(2, "old", true).await.0.is_empty());
             assert_eq!(cluster.versions(2, "new", true).await.0, ["v"]);
         });
-    });
+    };
+    lowered.apply(|| [0, 700, 2_800].map(run));
 }

@@ -169,13 +169,15 @@ async fn disconnect(cluster: &Cluster, one: u8, other: u8) {
     cluster.wait_ms(10).await;
 }
 
-/// The link between the two survivors never breaks, so nothing else makes them exchange markers soon.
+/// The link between the two survivors never breaks, so only their periodic comparison exchanges markers too. That can
+/// hide the injected bug in one run.
 #[test]
 #[ignore = "CI: a few seconds"]
 fn a_new_seat_knows_a_flush_that_it_has_missed() {
-    for (bug, expected) in [(None, "3"), (Some(Bug::ClaimIgnoresFlushes), "6")] {
+    let length = |bug: Option<Bug>, delay_ms: u64| {
         let body = async move |cluster: Cluster| {
             let [seat, successor, third] = strong_owners(&cluster, "\"\"").await;
+            cluster.wait_ms(delay_ms).await;
             inject_bug(bug);
             assert_eq!(cluster.ask(seat, "SET s:a old").await, "OK");
             cluster.wait_ms(200).await;
@@ -184,11 +186,15 @@ fn a_new_seat_knows_a_flush_that_it_has_missed() {
             cluster.wait_ms(20).await;
             cluster.kill(seat);
             cluster.wait_ms(1_000).await;
-            assert_eq!(cluster.ask(third, "APPEND s:a new").await, expected);
+            let length = cluster.ask(third, "APPEND s:a new").await;
             inject_bug(None);
+            length
         };
-        with_one_partition(|| script(3, body));
-    }
+        with_one_partition(|| script(3, body))
+    };
+    let mut delays_ms = [0, 1_700, 3_400].into_iter();
+    let delay_ms = delays_ms.find(|it| length(Some(Bug::ClaimIgnoresFlushes), *it) == "6");
+    assert_eq!(length(None, delay_ms.expect("the bug shows")), "3");
 }
 
 /// One survivor has not heard of the write. The other has restarted, and no longer knows when it heard from the seat.

@@ -105,8 +105,8 @@ async fn count(cluster: &Cluster, prefix: &str) -> usize {
 fn a_long_listing_has_the_keys_that_its_node_lacks() {
     // The reader syncs eight partitions at a time, so a listing overtakes it.
     override_settings(Some(|config| config.cluster.partitions = 512));
-    let run = |cluster: Cluster| async move {
-        cluster.wait_ms(HANDOVER_MS).await;
+    let run = |cluster: Cluster, delay_ms: u64| async move {
+        cluster.wait_ms(HANDOVER_MS + delay_ms).await;
         let fillers: Vec<String> = (0..2_500).map(|it| format!("filler{it}")).collect();
         for some in fillers.chunks(100) {
             set(&cluster, some).await;
@@ -121,12 +121,16 @@ fn a_long_listing_has_the_keys_that_its_node_lacks() {
         }
         counts.into_iter().min().unwrap()
     };
-    for bug in [None, Some(Bug::KeysIgnoresRoots)] {
+    let listed = |bug, delay_ms| {
         inject_bug(bug);
-        let listed = script(3, run);
+        let listed = script(3, move |cluster| run(cluster, delay_ms));
         inject_bug(None);
-        assert_eq!(listed == LATE_KEYS, bug.is_none(), "{listed}");
-    }
+        listed
+    };
+    // A repair that happens to come early hides the injected bug.
+    let mut delays_ms = [1_700, 3_400, 5_100, 0].into_iter();
+    let delay_ms = delays_ms.find(|it| listed(Some(Bug::KeysIgnoresRoots), *it) < LATE_KEYS);
+    assert_eq!(listed(None, delay_ms.expect("the bug shows")), LATE_KEYS);
     override_settings(None);
 }
 

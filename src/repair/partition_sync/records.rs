@@ -291,7 +291,7 @@ impl Repair {
             .filter(|(place, _)| absent.binary_search(place).is_err());
         let differing = differing.map(|(place, key)| (place.database, key.as_slice()));
         self.worker.node.keyspace.wait_while_stuck(partition).await;
-        sending.writers = Writers::ask(&self.worker, to, differing).await;
+        sending.writers = Writers::ask(&self.worker, to, differing).await?;
         let mut loaded = 0;
         for (number, (place, key)) in keys.iter().enumerate() {
             if number == loaded {
