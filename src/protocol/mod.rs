@@ -36,6 +36,7 @@ pub mod partition_sync;
 pub mod pubsub;
 pub mod rebalance;
 pub mod receipts;
+pub mod saved_floors;
 pub mod search;
 pub mod seat;
 pub mod snapshot;

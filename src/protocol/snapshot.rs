@@ -11,12 +11,10 @@
 //!
 //! [`Frame`] is also the content of a backup, frozen by `tests/fixtures/backup-v2` and `backup-v3`.
 
+use super::saved_floors::{NamedFloor, SavedFloors};
 use super::transaction::TransactionId;
-use crate::types::{Actor, Database, Hlc, NodeId, PartitionId, Token};
+use crate::types::{Database, Hlc, NodeId, PartitionId, Token};
 use crate::version::wire::codec::{self, wire_enum, wire_struct};
-
-/// A floor that names its actors by their IDs.
-pub type NamedFloor = Vec<(Actor, Hlc)>;
 
 /// A request to one node. It travels with the snapshot's ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,10 +38,10 @@ pub enum Step {
     Resume,
     /// Asks for the floors of the frozen partitions.
     Floors,
-    /// Follows a restore and a catch-up. The seats adopt the backup's floors, which are in the order of its partitions.
+    /// Follows a restore and a catch-up. The seats adopt the backup's floors.
     Adopt {
         seats: Vec<NodeId>,
-        floors: Vec<NamedFloor>,
+        floors: SavedFloors,
     },
     /// Reads the next page of a frozen partition.
     Read { partition: PartitionId },
@@ -202,21 +200,6 @@ pub fn seats_in<N: Copy>(
     }
 }
 
-/// What all of a backup's floors cover that share slots with the partition `id` of a cluster with `count` partitions.
-pub fn floor_within(saved: &[NamedFloor], id: PartitionId, count: u16) -> NamedFloor {
-    let (id, count) = (usize::from(id.0), usize::from(count));
-    let shared = id * saved.len() / count..((id + 1) * saved.len()).div_ceil(count);
-    let Some((first, others)) = saved.get(shared).and_then(<[_]>::split_first) else {
-        return NamedFloor::new();
-    };
-    let least = |(actor, to): &(Actor, Hlc)| {
-        let entry = |floor: &NamedFloor| floor.iter().find(|it| it.0 == *actor).map(|it| it.1);
-        let to = others.iter().map(entry).fold(Some(*to), Ord::min)?;
-        Some((*actor, to))
-    };
-    first.iter().filter_map(least).collect()
-}
-
 /// Checks the answers to a survey. Fails if each of a write's `w` copies may be lost or on a node that is `down`. With
 /// no node down, every copy that still exists can be fetched.
 pub fn after_survey(answers: &[Answer], down: &[String], w: u8) -> Result<(), String> {
@@ -295,20 +278,6 @@ mod tests {
         assert!(check(["b", "b"], "c", 3).is_ok());
         assert!(check(["a", "b"], "c", 3).is_err());
         assert!(check(["a", "b"], "", 2).is_ok());
-    }
-
-    #[test]
-    fn a_partition_gets_the_least_of_the_floors_that_share_its_slots() {
-        let (a, b) = (Actor(1), Actor(2));
-        let saved = [vec![(a, Hlc(5)), (b, Hlc(6))], vec![(a, Hlc(3))]];
-        let floors = |count| {
-            Vec::from_iter((0..count).map(|id| floor_within(&saved, PartitionId(id), count)))
-        };
-        assert_eq!(floors(1), [[(a, Hlc(3))]]);
-        assert_eq!(floors(2), saved);
-        let [first, second] = saved.each_ref().map(Vec::as_slice);
-        assert_eq!(floors(4), [first, first, second, second]);
-        assert!(floor_within(&[], PartitionId(0), 1).is_empty());
     }
 
     #[test]

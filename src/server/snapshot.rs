@@ -17,9 +17,8 @@ use crate::node::backup::{
     CATCH_UP_TIMEOUT, ClusterAsk, Cursor, NO_INSTANT, NO_SNAPSHOT, NOT_CAUGHT_UP, SILENT_MS,
     SLOW_SYNC, SnapshotSteps,
 };
-use crate::protocol::snapshot::{
-    Answer, NamedFloor, Step, after_freeze, after_pause, after_survey, seats_in,
-};
+use crate::protocol::saved_floors::{NamedFloor, SavedFloors};
+use crate::protocol::snapshot::{Answer, Step, after_freeze, after_pause, after_survey, seats_in};
 use crate::replication::rpc;
 use crate::resp::Value;
 use crate::types::{NodeId, PartitionId, WallMs};
@@ -302,7 +301,7 @@ pub(super) async fn take(worker: &Rc<Worker>, client: u64) -> Result<Taken, Stri
     Ok(taken)
 }
 
-/// The encoded floors of the client's snapshot, in the order of its partitions.
+/// The encoded floors of the client's snapshot.
 async fn floors(worker: &Rc<Worker>, client: u64) -> Result<Vec<u8>, String> {
     let cursors = &worker.node.snapshots.cursors;
     let taken = cursors
@@ -325,11 +324,11 @@ async fn floors(worker: &Rc<Worker>, client: u64) -> Result<Vec<u8>, String> {
             }
         }
     }
-    Ok(codec::encode(&all))
+    Ok(codec::encode(&SavedFloors::new(&all)))
 }
 
 /// Gives the seats all restored keys, and then the floors of their backup. The error is the client's reply.
-async fn adopt(worker: &Rc<Worker>, floors: &[NamedFloor]) -> Result<(), String> {
+async fn adopt(worker: &Rc<Worker>, floors: &SavedFloors) -> Result<(), String> {
     let attempt = async |round: &Round, end| {
         if let Some(older) = round.older_node() {
             return Ok(Err(format!("ERR {older} runs an older release")));
@@ -340,7 +339,7 @@ async fn adopt(worker: &Rc<Worker>, floors: &[NamedFloor]) -> Result<(), String>
         } else {
             round.ids(&round.catch_up(false, end).await?)?
         };
-        let floors = floors.to_vec();
+        let floors = floors.clone();
         let step = Step::Adopt { seats, floors };
         round.ask(step, SURVEY_TIMEOUT).await.map(|_| Ok(()))
     };

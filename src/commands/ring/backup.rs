@@ -46,7 +46,9 @@ pub(super) fn restored(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {
     let floors = codec::decode(Args::new(argv, 2).bytes()?);
     let floors = floors.map_err(|it| format!("ERR {}", it.describe("floors")))?;
     context.node.routing().require_members()?;
-    Ok(Flow::Wait(Wait::ClusterBackup(ClusterAsk::Adopt(floors))))
+    Ok(Flow::Wait(Wait::ClusterBackup(ClusterAsk::Adopt(
+        Box::new(floors),
+    ))))
 }
 
 pub(super) fn last_backup(context: &mut Context<'_>, argv: Argv<'_>) -> Outcome {

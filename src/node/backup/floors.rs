@@ -10,14 +10,14 @@ use crate::engine::Keyspace;
 use crate::engine::keyspace::partition::Partition;
 use crate::node::Node;
 use crate::protocol::gc::Floors;
-use crate::protocol::snapshot::{NamedFloor, floor_within};
-use crate::types::{Actor, NodeId};
+use crate::protocol::saved_floors::{NamedFloor, SavedFloors};
+use crate::types::{Actor, Hlc, NodeId};
 
-/// What a partition has seen. The caller freezes it under the same lock.
-pub(super) fn at_freeze(keyspace: &Keyspace, partition: &Partition) -> NamedFloor {
+/// What a partition has seen. The caller freezes it under the lock under which it has read the clock's `last` time.
+pub(super) fn at_freeze(keyspace: &Keyspace, partition: &Partition, last: Hlc) -> NamedFloor {
     let (mut floor, me) = (partition.floor.as_ref().clone(), keyspace.actor());
     if partition.has_own_writes(me) && !keyspace.is_forgetful() {
-        let (last, reserved) = (keyspace.clock.last(), partition.reservations.floor_limit());
+        let reserved = partition.reservations.floor_limit();
         floor.raise(me, reserved.map_or(last, |it| it.min(last)));
     }
     let actors = keyspace.actors.read();
@@ -32,7 +32,7 @@ pub(super) fn at_freeze(keyspace: &Keyspace, partition: &Partition) -> NamedFloo
 pub(super) async fn adopt(
     node: &Node,
     seats: &[NodeId],
-    saved: &[NamedFloor],
+    saved: &SavedFloors,
 ) -> Result<(), String> {
     let (keyspace, routing) = (&node.keyspace, node.shared_routing());
     // A cache in memory has no floors, and needs none.
@@ -48,7 +48,7 @@ pub(super) async fn adopt(
     let mut floors = Floors::new();
     for (id, seat) in keyspace.partition_ids().zip(seats) {
         if *seat == node.id && !node.rebuild_state.lacks(id) {
-            let mut named = floor_within(saved, id, keyspace.partition_count());
+            let mut named = saved.within(id, keyspace.partition_count());
             named.retain(|(actor, _)| !is_running(*actor));
             let actors = keyspace.actors.read();
             let known = named

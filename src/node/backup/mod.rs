@@ -43,8 +43,8 @@ pub use snapshot::{ClusterSnapshots, Cursor, SLOW_SYNC, SnapshotSteps};
 
 use super::Node;
 use crate::engine::replication::routing_table::RoutingTable;
+use crate::protocol::saved_floors::SavedFloors;
 use crate::protocol::seat::Standing;
-use crate::protocol::snapshot::NamedFloor;
 use crate::types::{PartitionId, WallMs};
 
 /// The most open snapshots. Each prevents the LSM tree from discarding superseded data.
@@ -93,7 +93,7 @@ pub enum ClusterAsk {
     /// The next page of that snapshot.
     Page,
     /// That it adopts the floors of a backup which it has restored completely.
-    Adopt(Vec<NamedFloor>),
+    Adopt(Box<SavedFloors>),
 }
 
 /// A part of a backup.

@@ -37,8 +37,9 @@ use crate::engine::transaction::LedgerView;
 use crate::env::clock::sleep;
 use crate::node::Node;
 use crate::node::repair::anti_entropy::CatchUp;
+use crate::protocol::saved_floors::NamedFloor;
 use crate::protocol::seat::Epoch;
-use crate::protocol::snapshot::{Answer, Frame, NamedFloor, Step};
+use crate::protocol::snapshot::{Answer, Frame, Step};
 use crate::protocol::transaction::TransactionId;
 use crate::protocol::transaction::ledger::Field;
 use crate::types::injected::{Bug, is_injected};
@@ -421,8 +422,9 @@ impl<'n> SnapshotSteps<'n> {
         let mut locks = locks.collect::<Result<Vec<_>, _>>().map_err(|_| BUSY)?;
         let context = Arc::new(Context::of(&self.node.keyspace));
         let (mut partitions, mut floors) = (BTreeMap::new(), Vec::new());
+        let last = self.node.keyspace.clock.last();
         for (at, partition) in seats.iter().zip(&mut locks) {
-            floors.push((*at, floors::at_freeze(&self.node.keyspace, partition)));
+            floors.push((*at, floors::at_freeze(&self.node.keyspace, partition, last)));
             let frozen = Frozen::new(self.node, *at, partition, Arc::clone(&context));
             partitions.insert(*at, frozen);
         }
