@@ -8,31 +8,18 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::Poll;
+use std::time::Instant;
 
 use super::Worker;
 use crate::engine::storage::wal::commit::SLOW_DISK_US;
 use crate::engine::{Committed, WriteBatch};
+use crate::node::status::disk_answer::DiskAnswer;
 use crate::node::status::phases::{self, Phase};
-use crate::node::status::stats::WorkerStats;
 use crate::replication::PendingReplies;
 
 /// The limit on bytes queued for the next commit. Above it, client writes and peers' operations wait for the disk.
 const AHEAD_BYTES_MAX: usize = 8 << 20;
-
-/// Stops a commit's timer when the disk wakes its worker. That may be busy with long work, which is no stalled disk.
-struct TimerStop {
-    stats: Arc<WorkerStats>,
-    began_us: u64,
-    task: Waker,
-}
-
-impl Wake for TimerStop {
-    fn wake(self: Arc<Self>) {
-        self.stats.disk_answered(self.began_us);
-        self.task.wake_by_ref();
-    }
-}
 
 impl Worker {
     /// Whether a commit is likely to wait for the disk.
@@ -59,7 +46,7 @@ impl Worker {
         let (began_us, has_writes) = (self.node.mono_us(), !group.is_empty());
         let fsyncs = self.node.engine().fsyncs_each_group();
         group.may_block = fsyncs && self.has_one_client(began_us);
-        let committed = if self.commits_wait() {
+        let (committed, answered) = if self.commits_wait() {
             self.commit_while_sending(group, began_us).await
         } else {
             self.commit_with_timer(group, began_us).await
@@ -72,8 +59,9 @@ impl Worker {
             let fsync_us = if fsyncs { now_us - began_us } else { 0 };
             self.plane.borrow_mut().pairing.note_fsync(fsync_us);
             self.disk_lags.set(now_us - began_us >= SLOW_DISK_US);
-            if self.disk_lags.get() {
-                self.node.stats.log_waits.add(began_us, now_us);
+            let answered_us = answered.map_or(now_us, |it| self.node.mono_us_at(it).min(now_us));
+            if answered_us >= began_us + SLOW_DISK_US {
+                self.node.stats.log_waits.add(began_us, answered_us);
             }
         }
         committed
@@ -86,25 +74,30 @@ impl Worker {
         self.waiting.borrow().len() == 1 && !pairing.serves_reads(now_us)
     }
 
-    async fn commit_with_timer(&self, group: &mut WriteBatch, began_us: u64) -> Committed {
+    /// Also returns when the disk has answered, if the commit had to wait for that.
+    async fn commit_with_timer(
+        &self,
+        group: &mut WriteBatch,
+        began_us: u64,
+    ) -> (Committed, Option<Instant>) {
         let mut commit = pin!(self.node.commit(group));
-        std::future::poll_fn(|context| {
-            self.stats.commits(began_us);
-            // Most commits end at once, and allocate no waker.
-            if let done @ Poll::Ready(_) = commit.as_mut().poll(context) {
-                return done;
-            }
-            let waker = Waker::from(Arc::new(TimerStop {
-                stats: Arc::clone(&self.stats),
-                began_us,
-                task: context.waker().clone(),
-            }));
-            commit.as_mut().poll(&mut Context::from_waker(&waker))
-        })
-        .await
+        self.stats.commits(began_us);
+        // Most commits end at once, and allocate no waker.
+        let first = std::future::poll_fn(|context| Poll::Ready(commit.as_mut().poll(context)));
+        if let Poll::Ready(committed) = first.await {
+            return (committed, None);
+        }
+        let timer = (Arc::clone(&self.stats), began_us);
+        let answer = DiskAnswer::new(self.node.clock.clone(), Some(timer));
+        let (committed, answered) = answer.of(commit).await;
+        (committed, Some(answered))
     }
 
-    async fn commit_while_sending(&self, group: &mut WriteBatch, began_us: u64) -> Committed {
+    async fn commit_while_sending(
+        &self,
+        group: &mut WriteBatch,
+        began_us: u64,
+    ) -> (Committed, Option<Instant>) {
         let mut commit = pin!(self.commit_with_timer(group, began_us));
         let mut is_next_wanted = false;
         let committed = loop {

@@ -13,11 +13,12 @@
 //! - `readiness`, `freshness`, `caught_up`: `/readyz`.
 //! - `redis_files`: data of Redis that waits for an import.
 //! - `second_cluster`: other clusters that this node has met.
-//! - `slow_waits`: the time that requests lose to a slow disk.
+//! - `slow_waits`, `disk_answer`: the time that requests lose to a slow disk.
 
 pub mod audit_log;
 pub mod caught_up;
 pub mod cluster_stats;
+pub mod disk_answer;
 pub mod doctor;
 pub mod durations;
 mod events;

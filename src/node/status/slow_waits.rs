@@ -2,10 +2,12 @@
 //!
 //! Waits that overlap count once. A long wait counts while it runs, so it shows in every second that it covers.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::disk_answer::DiskAnswer;
 use super::phases::{self, Phase};
 use crate::membership::{StorageDelays, Strain};
 use crate::node::Node;
@@ -20,7 +22,7 @@ pub struct SlowWaits(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     /// The start and the number of each wait that [`SlowWaits::time`] is timing.
-    running: BTreeSet<(u64, u64)>,
+    running: BTreeMap<(u64, u64), Arc<DiskAnswer>>,
     started: u64,
     counted_until_us: u64,
     untaken_us: u64,
@@ -52,27 +54,29 @@ impl SlowWaits {
         slow_us: impl FnOnce(&T) -> u64,
     ) -> T {
         let began_us = node.mono_us();
-        let _running = self.begin(began_us);
+        let answer = DiskAnswer::new(node.clock.clone(), None);
+        let _running = self.begin(began_us, Arc::clone(&answer));
         phases::mark(began_us);
-        let result = wait.await;
-        let now_us = node.mono_us();
+        let (result, answered) = answer.of(wait).await;
+        let (now_us, answered_us) = (node.mono_us(), node.mono_us_at(answered));
         phases::spend(phase.here(), now_us);
-        if now_us - began_us >= slow_us(&result) {
-            self.add(began_us, now_us);
+        if answered_us >= began_us + slow_us(&result) {
+            self.add(began_us, answered_us.min(now_us));
         }
         result
     }
 
-    fn begin(&self, now_us: u64) -> Running<'_> {
+    fn begin(&self, now_us: u64, answer: Arc<DiskAnswer>) -> Running<'_> {
         let state = &mut *self.0.lock();
         state.started += 1;
-        state.running.insert((now_us, state.started));
+        state.running.insert((now_us, state.started), answer);
         Running(self, (now_us, state.started))
     }
 
     /// The time since the last call. `other_us` is the start of a running wait that the caller times itself.
     fn take_ms(&self, other_us: Option<u64>, now_us: u64) -> u64 {
-        let own_us = self.0.lock().running.first().map(|it| it.0);
+        let own_us = (self.0.lock().running.iter())
+            .find_map(|((began_us, _), answer)| answer.is_awaited().then_some(*began_us));
         let oldest_us = own_us.into_iter().chain(other_us).min();
         if let Some(began_us) = oldest_us.filter(|it| now_us >= it + LONG_US) {
             self.add(began_us, now_us);
@@ -93,12 +97,23 @@ pub fn take_storage_delays(node: &Node) -> StorageDelays {
 
 #[cfg(test)]
 mod tests {
+    use std::task::Wake as _;
+
     use super::*;
+    use crate::env::Clock;
+
+    #[test]
+    fn a_wait_does_not_count_while_its_worker_is_busy() {
+        let (waits, answer) = (SlowWaits::default(), DiskAnswer::new(Clock::System, None));
+        let _running = waits.begin(0, Arc::clone(&answer));
+        answer.wake();
+        assert_eq!(waits.take_ms(None, 5_000_000), 0);
+    }
 
     #[test]
     fn a_long_wait_counts_once_and_while_it_runs() {
         let waits = SlowWaits::default();
-        let running = waits.begin(0);
+        let running = waits.begin(0, DiskAnswer::new(Clock::System, None));
         let taken = [999, 1_000, 2_500].map(|ms| waits.take_ms(None, ms * 1_000));
         assert_eq!(taken, [0, 1_000, 1_500]);
         drop(running);

@@ -25,6 +25,7 @@ use crate::engine::keyspace::command_state::CommandState;
 use crate::engine::keyspace::large_values::OmittedRecords;
 use crate::engine::keyspace::partition::Sizes;
 use crate::engine::keyspace::write::patch::is_worth_patching;
+use crate::engine::memory::headroom::CHECKED_BYTES;
 use crate::engine::replication::outbox::Outbox;
 use crate::engine::transaction::Draft;
 use crate::env::rng::Sampler;
@@ -39,8 +40,8 @@ use crate::types::threshold::Threshold;
 use crate::types::{ActorIndex, Database, Hlc, KeyRef, PartitionId, Writes};
 
 /// A pass ends after the command that exceeds this size. The node's totals, the log and the peer links catch
-/// up only when the pass ends.
-const PASS_BYTES: usize = 16 << 20;
+/// up only when the pass ends. Its buffers grow without a check for room, so they must stay short.
+const PASS_BYTES: usize = CHECKED_BYTES;
 
 /// A change of the key count: a write has created or deleted a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
