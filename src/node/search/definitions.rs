@@ -345,7 +345,8 @@ impl Slots {
 }
 
 /// The second half of a stamp that orders changes with equal times by their ballots, and then by their nodes.
-fn tie_breaker((ballot, node): Stamp) -> NodeId {
+fn tie_breaker(stamp: Stamp) -> NodeId {
+    let (ballot, node) = stamp;
     NodeId(u128::from(ballot.0) << 64 | node.0 & u128::from(u64::MAX))
 }
 

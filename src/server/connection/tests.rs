@@ -338,7 +338,7 @@ fn a_batch_ends_once_small_commands_have_written_much_data() {
             Step::Write
         ));
         let keys = node.keyspace.count(Database(0));
-        assert!((10..50).contains(&keys), "{keys} keys");
+        assert!((3..13).contains(&keys), "{keys} keys");
         // Overwriting a value of the same size grows only the log.
         let copy = request(&[b"COPY", b"k0", b"copy", b"REPLACE"]);
         (connection.pipeline.input, connection.pipeline.executed) = (copy.repeat(100), 0);
@@ -347,7 +347,7 @@ fn a_batch_ends_once_small_commands_have_written_much_data() {
             Step::Write
         ));
         let copies = connection.pipeline.executed / copy.len();
-        assert!((10..50).contains(&copies), "{copies} copies");
+        assert!((3..13).contains(&copies), "{copies} copies");
         node.disk.as_ref().expect("it has a log").stop();
     });
 }

@@ -54,7 +54,7 @@ impl State {
         }
     }
 
-    fn add_unsplit(&mut self, (from, to): (Hlc, Hlc)) {
+    fn add_unsplit(&mut self, from: Hlc, to: Hlc) {
         match self.unsplit.iter_mut().find(|(known, _)| *known == from) {
             Some((_, known)) => *known = to.max(*known),
             None => self.unsplit.push((from, to)),
@@ -95,7 +95,7 @@ impl Outage {
         let since = floors.split_until();
         let known = state.unsplit.iter().map(|(_, to)| *to).max();
         if known.unwrap_or_default().max(since) < last.min(horizon) {
-            state.add_unsplit((since, horizon));
+            state.add_unsplit(since, horizon);
         }
         // After a start, the horizon waits until the data of the reachable owners has been compared.
         if horizon < last {
@@ -131,7 +131,9 @@ impl Outage {
     pub(super) fn restore(&self, writers: Vec<Actor>, unsplit: Vec<(Hlc, Hlc)>) {
         let mut state = self.state.lock();
         state.add_writers(writers.into_iter());
-        unsplit.into_iter().for_each(|it| state.add_unsplit(it));
+        for (from, to) in unsplit {
+            state.add_unsplit(from, to);
+        }
     }
 
     /// The actors whose writes can be stranded.
