@@ -151,7 +151,7 @@ def local_and_strong_keys(bench: Bench) -> None:
     url, aof = f"redis://127.0.0.1:{server.port}", Path(server.directory) / "appendonlydir"
     changes = "incr number; lmove list other left right; set lease 1 ex 9000; rpush large-list z; lpush list y"
     source.run(changes)
-    for policy in "strong", "lww r 1 w 1 writes local":
+    for policy in "strong", "lww r 1 w 1 writes local anyway":
         bench.client.run(f"policy set l {policy}; policy set e {policy}")
         for words in [aof], [url], ["--scan", url]:
             bench.admin("import", "--flush", *words)

@@ -49,7 +49,8 @@ SCENARIOS = {
         W incr a""",
     "noloop": """
         T client tracking on noloop; T mget a b c d; T set a 1; T set b 1; T set c 1; W set d 1; T client tracking off
-        T client tracking on bcast noloop; T mset a 1 b 1 c 1 d 1; T multi; T incr a; T exec; W set a 2""",
+        T client tracking on bcast noloop; T mset {t}a 1 {t}b 1; T multi; T incr a; T exec; W set a 2""",
+    "noloop across partitions": "T client tracking on bcast noloop; T mset a 1 b 1 c 1 d 1; W set a 2",
     "after noloop": """
         T client tracking on noloop; T mget a b; T set a 1; T set b 1; T get b; W set b 2; W set a 2; W set a 3""",
     "groups": """
@@ -73,7 +74,7 @@ SCENARIOS = {
         T multi; T set a 1; T exec; T watch s z; W sadd s a; W zadd z 2 a; T multi; T set a 2; T exec""",
 }
 # A cluster sends more invalidations in these (docs/internals/pubsub.md#client-side-caching).
-SINGLE_NODE = {"own expiry", "expiry on read", "groups", "after noloop"}
+SINGLE_NODE = {"own expiry", "expiry on read", "groups", "after noloop", "noloop across partitions"}
 # Redis stops tracking a key after a NOLOOP write, so the writer's cache goes stale. We must send this extra push.
 EXTRA = {("after noloop", "W set a 2"): [("T", b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\na\r\n")]}
 
