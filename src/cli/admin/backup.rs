@@ -26,6 +26,7 @@ use super::{
     Access, COMMAND_TIMEOUT, cleanup, functions, indexes, present, settings, status, users,
 };
 use crate::cli::client::Client;
+use crate::commands::CommandError;
 use crate::env::{Clock, rng};
 use crate::node::backup::{CATCH_UP_TIMEOUT, Frame, NO_INSTANT};
 use crate::resp::{ErrorCode, Value};
@@ -305,9 +306,11 @@ impl<'a> Backup<'a> {
                 header.push(owned(&[SINCE, newest.found.id.as_bytes(), bytes]));
                 copied.since = Some(path);
             }
-            // An older release has none. After any other error, reading the snapshot fails too.
-            if let Value::Bulk(floors) = self.client.call(&["RING", "BACKUP", "FLOORS"])? {
-                rest.push(owned(&[FLOORS, &floors]));
+            match self.client.call(&["RING", "BACKUP", "FLOORS"])? {
+                Value::Bulk(floors) => rest.push(owned(&[FLOORS, &floors])),
+                // The previous release has no floors, and expects the number of a partition.
+                Value::Error(text) if text == CommandError::NotInteger.to_string() => {}
+                other => bail!(Restart::Lost(other.plain().replacen("ERR ", "", 1))),
             }
             copied.partitions = map.len() as u64;
             let missed = map.iter().filter(|row| {

@@ -1,9 +1,11 @@
 //! The command line of `dynamo admin`.
 
-use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
+use std::{fs, io, thread};
 
 use super::{directory, dynamo};
 use crate::common::server::{Launch, binary};
@@ -92,6 +94,44 @@ fn a_tool_whose_clock_is_ahead_keeps_live_keys() {
     }
 }
 
+/// Starts a proxy that answers each RING BACKUP FLOORS with a timeout, and returns its port.
+fn proxy_without_floors(port: u16) -> u16 {
+    let relay = move |mut client: TcpStream| -> io::Result<()> {
+        let mut node = TcpStream::connect(("127.0.0.1", port))?;
+        let (mut from, mut to) = (node.try_clone()?, client.try_clone()?);
+        thread::spawn(move || io::copy(&mut from, &mut to));
+        let mut buffer = [0; 4096];
+        while let length @ 1.. = client.read(&mut buffer)? {
+            match &buffer[..length] {
+                request if request.ends_with(b"FLOORS\r\n") => {
+                    client.write_all(b"-ERR n2 did not answer\r\n")?;
+                }
+                request => node.write_all(request)?,
+            }
+        }
+        Ok(())
+    };
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let own = listener.local_addr().unwrap().port();
+    thread::spawn(move || {
+        for client in listener.incoming() {
+            thread::spawn(move || relay(client?));
+        }
+    });
+    own
+}
+
+#[test]
+fn a_backup_that_cannot_read_its_floors_starts_again_and_then_fails() {
+    let (data, files) = (directory(), directory());
+    let server = Launch::memory(data.path()).start();
+    let line = format!("admin -p {} backup b", proxy_without_floors(server.port));
+    let (code, _, errors) = run(files.path(), &line);
+    assert_eq!(code, 1, "{errors}");
+    assert_eq!(errors.matches("n2 did not answer").count(), 2, "{errors}");
+    assert!(!files.path().join("b/backup.dyn").exists());
+}
+
 #[test]
 fn status_lists_the_capabilities_only_for_programs() {
     let data = directory();
@@ -161,7 +201,7 @@ fn tables_fit_and_plan_prints_a_command_that_commits_it() {
             break (plan, command);
         }
         assert!(Instant::now() < deadline, "{plan}{errors}");
-        std::thread::sleep(Duration::from_millis(100));
+        thread::sleep(Duration::from_millis(100));
     };
     assert!(command.starts_with("admin commit "), "{plan}");
     let others = ["status", "map", "aae", "explain k"].map(|verb| admin(verb).1);
