@@ -358,7 +358,7 @@ fn deleted_content_returns_if_the_seat_forgets_its_removals() {
     // With room for 11 removals on a node, no DEL lists its counters, and the last removals are forgotten.
     let lowered: Lowered = "RemovedBytes=2100".parse().unwrap();
     let (revived, _) = lowered.apply(|| revived_by(LONG_OUTAGE));
-    let has_first = revived.iter().any(|it| it.contains("\"DEL $\", \"HGET"));
+    let has_first = revived.iter().any(|it| it.contains(r#"n 1", "DEL $""#));
     let has_last = revived.iter().any(|it| it.contains("ZINCRBY"));
     assert!(!has_first && has_last, "{revived:#?}");
 }
