@@ -16,11 +16,11 @@ const slowdown = Number(process.env.CALLGRIND_SLOWDOWN ?? 0);
 const timers = { drainDelay: 5 * slowdown, lockDuration: 3e4 * slowdown, stalledInterval: 3e4 * slowdown };
 // A plain INFO crashes a node under valgrind 3.19, where rustix cannot find the page size.
 const sendsInfo = !slowdown;
-const password = process.env.REDISCLI_AUTH;
+const { REDIS_USER: username, REDIS_PASSWORD: password } = process.env;
 
 /** @param {string} port */
 const at = (port) => ({
-  connection: { host: '127.0.0.1', port: Number(port), password, enableReadyCheck: sendsInfo },
+  connection: { host: '127.0.0.1', port: Number(port), username, password, enableReadyCheck: sendsInfo },
   skipVersionCheck: !sendsInfo,
 });
 

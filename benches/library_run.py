@@ -56,7 +56,7 @@ class Drivers(contextlib.ExitStack):
         self.partial_lines = collections.defaultdict[int, str](str)
 
     def start(self, command: Sequence[object], server: Server) -> None:
-        login = f":{server.password}@" if server.password else ""
+        login = f"{server.user}:{server.password}@" if server.password else ""
         process = subprocess.Popen(
             list(map(str, command)),
             stdin=subprocess.PIPE,

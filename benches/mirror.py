@@ -13,10 +13,11 @@ import random
 import subprocess
 import tempfile
 import time
-import urllib.parse
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
+
+from peers import admin_login
 
 # It has no type annotations.
 servers = importlib.import_module("servers")
@@ -31,7 +32,7 @@ def start_cluster(stack: contextlib.ExitStack, binary: str, purpose: str, folder
     init = [binary, "init", "--purpose", purpose, "--out", str(folder), "--set", "cluster.request_timeout_ms=10000"]
     subprocess.run([*init, *(f"127.0.0.1:{it.port}" for it in nodes)], check=True, stdout=subprocess.DEVNULL)
     for node in nodes:
-        node.password = urllib.parse.urlsplit((folder / "url").read_text()).password
+        node.user, node.password = admin_login(folder)
     with ThreadPoolExecutor(len(nodes)) as pool:
         list(pool.map(servers.Server.start, nodes))
     while subprocess.run([*admin(binary, nodes[0]), "status"], capture_output=True, check=False).returncode:
@@ -40,7 +41,7 @@ def start_cluster(stack: contextlib.ExitStack, binary: str, purpose: str, folder
 
 
 def admin(binary: str, node: Any) -> list[str]:
-    return [binary, "admin", "-p", str(node.port), "-a", node.password]
+    return [binary, "admin", "-p", str(node.port), "--user", node.user, "-a", node.password]
 
 
 def write(client: Any, values: list[bytes], numbers: list[int]) -> None:

@@ -7,6 +7,7 @@ import io
 import os
 import pathlib
 import random
+import re
 import shutil
 import subprocess
 import tempfile
@@ -69,9 +70,11 @@ class System:
         # Where clients that spread over the servers write. Valkey's replicas are read-only.
         self.write_ports: list[int] = [self.port if one.name == "replica" else one.port for one in servers]
         password: str | None = servers[0].password
-        self.benchmark_flags = ["-p", str(self.port), *(["-a", password] if password else [])]
-        # For redis-cli and the BullMQ driver.
-        self.environment = os.environ | ({"REDISCLI_AUTH": password} if password else {})
+        user: str = servers[0].user
+        # For redis-benchmark and redis-cli.
+        self.benchmark_flags = ["-p", str(self.port), *(["--user", user, "-a", password] if password else [])]
+        # For the BullMQ driver.
+        self.environment = os.environ | ({"REDIS_USER": user, "REDIS_PASSWORD": password} if password else {})
 
     def call(self, *words: object) -> object:
         with contextlib.closing(self.servers[0].client()) as client:
@@ -146,6 +149,13 @@ def is_seated(node: Server) -> bool:
         rows = [fields(row) for row in client.call("RING", "MAP")]
     # The seat of the only partition stays where it is.
     return all(row["seat"] in (row["owners"] if len(rows) == 1 else row["owners"][:1]) for row in rows)
+
+
+def admin_login(folder: pathlib.Path) -> tuple[str, str]:
+    """The user and the password of the script `admin` that `dynamo init` has written. A baseline's may name no user."""
+    script = (folder / "admin").read_text()
+    user = next(iter(re.findall(r"--user (\S+)", script)), "default")
+    return user, re.findall(r'REDISCLI_AUTH="(.*)"', script)[0]
 
 
 def wait_until_seated(nodes: Sequence[Server]) -> None:
@@ -243,24 +253,25 @@ class Lab(contextlib.ExitStack):
         init = [binary, "init", "--purpose", "replace-redis", "--out", str(files), "--listen", listen, *addresses]
         subprocess.run(init, check=True, stdout=subprocess.DEVNULL)
         for server in nodes:
-            server.password = urllib.parse.urlsplit((files / "url").read_text()).password
+            server.user, server.password = admin_login(files)
         # The nodes form the cluster together, so none can wait for another to answer.
         with ThreadPoolExecutor(len(nodes)) as pool:
             list(pool.map(self.start, nodes))
         wait_until_seated(nodes)
         return Recipe(nodes, files / "haproxy.cfg", haproxy_port)
 
-    def haproxy(self, file: pathlib.Path, port: int, password: str | None = None) -> Server:
+    def haproxy(self, file: pathlib.Path, port: int, url: str = "") -> Server:
         balancer = Server("haproxy", [self.options.haproxy, "-f", str(file)], root=self.options.directory)
         if os.geteuid() != 0:
             balancer.command[:0] = ["env", "RUN_AS="]
-        balancer.port, balancer.password = port, password
+        login = urllib.parse.urlsplit(url)
+        balancer.port, balancer.user, balancer.password = port, login.username or "default", login.password
         return self.start(balancer)
 
     def recipe(self, binary: str | None = None) -> System:
         """The recipe's nodes behind its HAProxy."""
         nodes, file, port = self.recipe_nodes(binary or self.options.binary)
-        return System([self.haproxy(file, port, nodes[0].password), *nodes])
+        return System([self.haproxy(file, port, file.with_name("url").read_text()), *nodes])
 
     def fsyncing_valkey(self) -> System:
         return self.valkey("--appendonly", "yes", "--appendfsync", "always", replicas=2)
@@ -328,8 +339,8 @@ class Lab(contextlib.ExitStack):
         def send(system: System) -> float:
             with open(file.name, "rb") as requests:
                 began = time.monotonic()
-                command = [self.options.cli, "-p", str(system.port), "--pipe", "--pipe-timeout", "0"]
-                done = subprocess.run(command, stdin=requests, capture_output=True, text=True, env=system.environment)
+                command = [self.options.cli, *system.benchmark_flags, "--pipe", "--pipe-timeout", "0"]
+                done = subprocess.run(command, stdin=requests, capture_output=True, text=True)
             if "errors: 0," not in done.stdout:
                 raise RuntimeError(f"redis-cli --pipe failed: {(done.stdout + done.stderr)[:300]}")
             return time.monotonic() - began

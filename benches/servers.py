@@ -85,7 +85,7 @@ class Server:
         self.port = free_port()
         self.command = [part.format(port=self.port, dir=self.directory) for part in command]
         self.process = None
-        self.password = None
+        self.user, self.password = "default", None
 
     def start(self, seconds=120.0):
         """Starts it and returns the seconds until the first PONG."""
@@ -164,7 +164,7 @@ class Server:
 
     def log_in(self, client: Client) -> Client:
         if self.password:
-            client.call("AUTH", self.password)
+            client.call("AUTH", self.user, self.password)
         return client
 
     def client(self):
