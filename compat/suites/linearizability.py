@@ -3,8 +3,9 @@
 A fault lasts until clients have written every strong object that must stay available. See run_strong.py.
 
 The faults are a split of two against three, a pause, a kill, a power loss of all nodes, a wiped disk beside a stale
-one, a join and a leave. Porcupine must accept the history of every strong key, and reject that of an ordinary lock
-which both sides of the split take. A search that exceeds its limit of steps fails too.
+one, a join and a leave. Porcupine must accept the history of every strong key, and that of an ordinary lock which both
+sides of the split try to take. It must reject that of an ordinary key which one side sets and the other then reads. A
+search that exceeds its limit of steps fails too.
 
 A strong write that ends with CLUSTERDOWN, TRYAGAIN or LOADING may never take effect. After UNCERTAIN it may do so
 before any later command, and after a broken connection at any later time.
@@ -60,6 +61,7 @@ class Run:
         self.founder = cluster.nodes[0]
         self.objects = {is_strong: self.create_objects(is_strong) for is_strong in PREFIXES}
         self.contested: dict[bool, Object] = {}
+        self.stale = Object("lock", [], is_strong=False)
 
     def create_objects(self, is_strong: bool) -> list[Object]:
         """Every node is the seat of some object. One pair spans two seats, and the other shares a hash tag."""
@@ -94,13 +96,16 @@ class Run:
         seat, fallback, *_, other = self.cluster.nodes
         for is_strong, prefix in PREFIXES.items():
             self.contested[is_strong] = Object("lock", [self.cluster.key_at(prefix, seat, fallback)], is_strong)
+        self.stale.keys = [f"{self.contested[False].keys[0]}stale"]
         self.cluster.partition(2)
         take = "SET {a} {new} NX"
-        self.contested[True].run(self.connect(seat), take)
-        self.insist(self.contested[False], seat, take)
+        for lock in self.contested.values():
+            lock.run(self.connect(seat), take)
+        self.insist(self.stale, seat, "SET {a} {new}")
         for lock in self.contested.values():
             self.insist(lock, other, take)
             self.insist(lock, other, lock.read_template)
+        self.insist(self.stale, other, self.stale.read_template)
         self.work(is_split=True)
         self.cluster.heal()
 
@@ -178,10 +183,10 @@ class Run:
             self.insist(one, node, one.read_template)
 
     def check(self) -> None:
-        for one in [*self.objects[True], self.contested[True]]:
+        for one in [*self.objects[True], *self.contested.values()]:
             page = f"{tempfile.gettempdir()}/dynamo-history-{os.getpid()}-{one.kind}.html"
             equal(judge(one.history, page=page), "Ok", str(one))
-        equal(judge(self.contested[False].history), "Illegal", "the ordinary lock")
+        equal(judge(self.stale.history), "Illegal", "the stale read of an ordinary key")
         # The random anomalies of ordinary keys are only reported.
         verdicts = collections.Counter(judge(one.history, steps=20_000) for one in self.objects[False])
         history = [entry for one in self.objects[True] for entry in one.history]

@@ -154,7 +154,7 @@ fn transactions_are_correct_on_five_nodes() {
     );
 }
 
-/// Porcupine accepts the histories of strong keys under faults, and rejects those of ordinary keys.
+/// Porcupine accepts the histories of strong keys under faults, and rejects a stale read of an ordinary key.
 #[test]
 #[ignore = "second tier: outside programs"]
 fn strong_keys_are_linearizable() {
