@@ -38,8 +38,12 @@ const BAD_PERIODS: usize = 3;
 /// A peer whose flusher works for at most this share of the time could take twice the load.
 const SPARE_PERCENT: u8 = 50;
 
-/// A peer that reports at most this share has not been behind for several seconds.
+/// A peer that reports at most this share has not been behind for [`BEHIND_MS`].
 const KEEPS_UP_PERCENT: u8 = 90;
+
+/// A flusher that has been behind reports a full load for this long. Equal flushers fall out of step, and the last of
+/// them can then stop the clients, and so idle the others, for two of its flushes.
+const BEHIND_MS: u64 = 12_000;
 
 /// In each period, the reported load of the flusher falls by at most one part in this many. A stall of one node idles
 /// the others, and must last for ten seconds before busy ones seem to have time to spare.
@@ -214,6 +218,8 @@ pub struct Health {
     behind: Delays,
     overrun: Delays,
     flusher_percent: u64,
+    /// Until then, the flusher counts as fully loaded.
+    behind_until: MonoMs,
     /// When each peer last reported repeated outages of this node, or either end saw a fault of their link.
     outages: BTreeMap<NodeId, MonoMs>,
     /// When each peer last reported, and what.
@@ -326,7 +332,10 @@ impl Health {
         for delays in waits.into_iter().chain(levels) {
             delays.end_period(length_ms);
         }
-        let load = if self.behind.worst() >= BAD_PERCENT {
+        if self.behind.lasting(1).is_some() {
+            self.behind_until = MonoMs(now.0 + BEHIND_MS);
+        }
+        let load = if now < self.behind_until {
             100
         } else {
             self.busy.percents.iter().sum::<u64>() / PERIODS as u64
@@ -453,6 +462,16 @@ mod tests {
             _ => Strain::Idle,
         });
         assert_eq!(in_turn, nobody);
+        // All fall behind, and the last to catch up stops the clients until this time.
+        let last = |until_ms| {
+            strained(|node, ms, _| match node {
+                _ if ms < 8_000 => Strain::Overrun,
+                2 if ms < until_ms => Strain::Overrun,
+                _ => Strain::Idle,
+            })
+        };
+        assert_eq!(last(20_000), nobody);
+        assert_eq!(last(30_000)[2].first(), Some(&22));
     }
 
     #[test]
