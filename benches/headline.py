@@ -124,7 +124,7 @@ def cluster_rows(lab: Lab, systems: Sequence[System]) -> Iterator[Row]:
     lab.fill(systems, BALANCE)
     transfer = ["EVAL", TRANSFER, "2", KEY, KEY]
     for system in systems[0], *systems[2:]:
-        load = [lab.options.benchmark, *system.benchmark_flags, "-l", "-r", lab.options.keys, *transfer]
+        load = [lab.options.benchmark, *system.client_flags, "-l", "-r", lab.options.keys, *transfer]
         compare.gather_seats(lab, system, load)
     yield Row("A script on two keys", *compare.benchmark(lab, systems, transfer, depth=1))
     yield Row("BullMQ", *compare.take_turns(lab, systems, partial(compare.bullmq_round, lab, "jobs%d", 1)))

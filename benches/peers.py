@@ -72,7 +72,7 @@ class System:
         password: str | None = servers[0].password
         user: str = servers[0].user
         # For redis-benchmark and redis-cli.
-        self.benchmark_flags = ["-p", str(self.port), *(["--user", user, "-a", password] if password else [])]
+        self.client_flags = ["-p", str(self.port), *(["--user", user, "-a", password] if password else [])]
         # For the BullMQ driver.
         self.environment = os.environ | ({"REDIS_USER": user, "REDIS_PASSWORD": password} if password else {})
 
@@ -339,7 +339,7 @@ class Lab(contextlib.ExitStack):
         def send(system: System) -> float:
             with open(file.name, "rb") as requests:
                 began = time.monotonic()
-                command = [self.options.cli, *system.benchmark_flags, "--pipe", "--pipe-timeout", "0"]
+                command = [self.options.cli, *system.client_flags, "--pipe", "--pipe-timeout", "0"]
                 done = subprocess.run(command, stdin=requests, capture_output=True, text=True)
             if "errors: 0," not in done.stdout:
                 raise RuntimeError(f"redis-cli --pipe failed: {(done.stdout + done.stderr)[:300]}")
@@ -363,7 +363,7 @@ class Lab(contextlib.ExitStack):
 
     def run_benchmark(self, system: System, *words: object) -> list[dict[str, str]]:
         """A row for each test of redis-benchmark, which fails at the first error reply."""
-        command = [self.options.benchmark, *system.benchmark_flags, "--csv", *map(str, words)]
+        command = [self.options.benchmark, *system.client_flags, "--csv", *map(str, words)]
         done = subprocess.run(command, capture_output=True, text=True)
         if done.returncode != 0:
             raise RuntimeError(f"redis-benchmark failed: {done.stderr.strip()}")

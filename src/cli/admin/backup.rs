@@ -85,6 +85,12 @@ enum Restart {
     Outgrown(u64),
 }
 
+impl Restart {
+    fn from_reply(error: &str) -> Self {
+        Self::Lost(error.replacen("ERR ", "", 1))
+    }
+}
+
 fn word(answer: &Value, field: &str) -> String {
     answer.field(field).map_or_default(Value::plain)
 }
@@ -310,7 +316,7 @@ impl<'a> Backup<'a> {
                 Value::Bulk(floors) => rest.push(owned(&[FLOORS, &floors])),
                 // The previous release has no floors, and expects the number of a partition.
                 Value::Error(text) if text == CommandError::NotInteger.to_string() => {}
-                other => bail!(Restart::Lost(other.plain().replacen("ERR ", "", 1))),
+                other => bail!(Restart::from_reply(&other.plain())),
             }
             copied.partitions = map.len() as u64;
             let missed = map.iter().filter(|row| {
@@ -422,9 +428,7 @@ impl<'a> Backup<'a> {
         loop {
             let page = match self.client.call(&["RING", "BACKUP", "PAGE"])? {
                 Value::Null => break,
-                Value::Error(text) => {
-                    return Err(Restart::Lost(text.replacen("ERR ", "", 1)).into());
-                }
+                Value::Error(text) => bail!(Restart::from_reply(&text)),
                 page => page,
             };
             let Some(Frame::Pieces { pieces }) = page.as_bulk().and_then(Frame::decode) else {

@@ -1,13 +1,13 @@
 //! The command line of `dynamo admin`.
 
-use std::io::{Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::io::Write as _;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
-use std::{fs, io, thread};
+use std::{fs, thread};
 
 use super::{directory, dynamo};
+use crate::common::relay;
 use crate::common::server::{Launch, binary};
 use crate::crash::faults::compile_shim;
 
@@ -96,29 +96,13 @@ fn a_tool_whose_clock_is_ahead_keeps_live_keys() {
 
 /// Starts a proxy that answers each RING BACKUP FLOORS with a timeout, and returns its port.
 fn proxy_without_floors(port: u16) -> u16 {
-    let relay = move |mut client: TcpStream| -> io::Result<()> {
-        let mut node = TcpStream::connect(("127.0.0.1", port))?;
-        let (mut from, mut to) = (node.try_clone()?, client.try_clone()?);
-        thread::spawn(move || io::copy(&mut from, &mut to));
-        let mut buffer = [0; 4096];
-        while let length @ 1.. = client.read(&mut buffer)? {
-            match &buffer[..length] {
-                request if request.ends_with(b"FLOORS\r\n") => {
-                    client.write_all(b"-ERR n2 did not answer\r\n")?;
-                }
-                request => node.write_all(request)?,
-            }
+    relay::start(port, |request, client, node| {
+        if request.ends_with(b"FLOORS\r\n") {
+            client.write_all(b"-ERR n2 did not answer\r\n")
+        } else {
+            node.write_all(request)
         }
-        Ok(())
-    };
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let own = listener.local_addr().unwrap().port();
-    thread::spawn(move || {
-        for client in listener.incoming() {
-            thread::spawn(move || relay(client?));
-        }
-    });
-    own
+    })
 }
 
 #[test]

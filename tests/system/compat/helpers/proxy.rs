@@ -2,13 +2,12 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Read as _, Write as _};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::{Shutdown, TcpStream};
 use std::sync::{Arc, Mutex};
-use std::thread;
 
 use redis::{Client, Cmd};
 
-use crate::common::server::free_port;
+use crate::common::relay;
 
 /// What happens to one PUTCTX or DELCTX.
 #[derive(Clone)]
@@ -32,14 +31,10 @@ pub(super) struct Proxy {
 
 impl Proxy {
     pub(super) fn start(node_port: u16) -> Self {
-        let (port, faults) = (free_port(), Arc::<Faults>::default());
-        let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
+        let faults = Arc::<Faults>::default();
         let shared = Arc::clone(&faults);
-        thread::spawn(move || {
-            for client in listener.incoming() {
-                let faults = Arc::clone(&shared);
-                thread::spawn(move || relay(client?, node_port, &faults));
-            }
+        let port = relay::start(node_port, move |request, client, node| {
+            interfere(request, client, node, &shared)
         });
         Self { port, faults }
     }
@@ -54,38 +49,34 @@ impl Proxy {
     }
 }
 
-fn relay(mut client: TcpStream, node_port: u16, faults: &Faults) -> io::Result<()> {
-    let mut node = TcpStream::connect(("127.0.0.1", node_port))?;
-    let (mut from, mut to) = (node.try_clone()?, client.try_clone()?);
-    thread::spawn(move || io::copy(&mut from, &mut to));
-    // The clients send each of these short requests in one write.
-    let mut buffer = [0; 4096];
-    while let length @ 1.. = client.read(&mut buffer)? {
-        let request = &buffer[..length];
-        let text = String::from_utf8_lossy(request).to_uppercase();
-        let is_write = text.contains("\nPUTCTX\r") || text.contains("\nDELCTX\r");
-        let is_due = |fault: &mut Fault| match fault {
-            Fault::EarlyRace(_) => text.contains("\nPEXPIRETIME\r"),
-            _ => is_write,
-        };
-        let fault = faults.lock().unwrap().pop_front_if(is_due);
-        match fault {
-            None => node.write_all(request)?,
-            Some(Fault::Race(commands) | Fault::EarlyRace(commands)) => {
-                let mut other = Client::open(("127.0.0.1", node_port)).unwrap();
-                for command in commands {
-                    command.exec(&mut other).unwrap();
-                }
-                node.write_all(request)?;
+fn interfere(
+    request: &[u8],
+    client: &mut TcpStream,
+    node: &mut TcpStream,
+    faults: &Faults,
+) -> io::Result<()> {
+    let text = String::from_utf8_lossy(request).to_uppercase();
+    let is_write = text.contains("\nPUTCTX\r") || text.contains("\nDELCTX\r");
+    let is_due = |fault: &mut Fault| match fault {
+        Fault::EarlyRace(_) => text.contains("\nPEXPIRETIME\r"),
+        _ => is_write,
+    };
+    let fault = faults.lock().unwrap().pop_front_if(is_due);
+    match fault {
+        None => node.write_all(request),
+        Some(Fault::Race(commands) | Fault::EarlyRace(commands)) => {
+            let mut other = Client::open(("127.0.0.1", node.peer_addr()?.port())).unwrap();
+            for command in commands {
+                command.exec(&mut other).unwrap();
             }
-            Some(Fault::LostReply) => {
-                let mut other = TcpStream::connect(("127.0.0.1", node_port))?;
-                other.write_all(request)?;
-                other.read_exact(&mut [0])?;
-                client.shutdown(Shutdown::Both)?;
-            }
-            Some(Fault::Error(text)) => write!(client, "-{text}\r\n")?,
+            node.write_all(request)
         }
+        Some(Fault::LostReply) => {
+            let mut other = TcpStream::connect(node.peer_addr()?)?;
+            other.write_all(request)?;
+            other.read_exact(&mut [0])?;
+            client.shutdown(Shutdown::Both)
+        }
+        Some(Fault::Error(text)) => write!(client, "-{text}\r\n"),
     }
-    node.shutdown(Shutdown::Both)
 }
