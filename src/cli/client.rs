@@ -8,6 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use bytes::{Buf as _, BytesMut};
 use rustls::ClientConnection;
 use socket2::Socket;
 
@@ -111,7 +112,7 @@ pub(super) fn was_closed(error: &anyhow::Error) -> bool {
 pub(super) struct Client {
     stream: Socket,
     tls: Option<Box<ClientConnection>>,
-    arrived: Vec<u8>,
+    arrived: BytesMut,
     decoder: ReplyDecoder,
 }
 
@@ -134,7 +135,7 @@ impl Client {
         let mut client = Self {
             stream,
             tls: None,
-            arrived: Vec::new(),
+            arrived: BytesMut::new(),
             decoder: ReplyDecoder::default(),
         };
         client.set_timeouts(time_limit)?;
@@ -195,7 +196,6 @@ impl Client {
 
     /// Waits for one answer.
     pub(super) fn receive(&mut self) -> anyhow::Result<Value> {
-        let mut chunk = [0; 16 * 1024];
         let mut received = self.arrived.len();
         loop {
             if let Some(mut answer) = self.decoder.drain(&mut self.arrived)? {
@@ -205,6 +205,7 @@ impl Client {
             if received > ANSWER_BYTES_MAX {
                 bail!("the reply is longer than {ANSWER_BYTES_MAX} bytes");
             }
+            let mut chunk = [0; 16 * 1024];
             let count = match self.read_socket(&mut chunk) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 // The error kind for a timeout depends on the platform.
@@ -232,8 +233,8 @@ impl Read for Client {
         if self.arrived.is_empty() {
             return self.read_socket(into);
         }
-        let count = self.arrived.as_slice().read(into)?;
-        self.arrived.drain(..count);
+        let count = (&*self.arrived).read(into)?;
+        self.arrived.advance(count);
         Ok(count)
     }
 }
@@ -262,7 +263,7 @@ mod tests {
         assert_eq!(answer.plain(), "a=1, (nil) b=hi");
         assert_eq!(answer.field("b"), Some(&Value::Bulk(b"hi".to_vec())));
         for cut in 0..taken {
-            let decoded = ReplyDecoder::default().drain(&mut wire[..cut].to_vec());
+            let decoded = ReplyDecoder::default().drain(&mut BytesMut::from(&wire[..cut]));
             assert_eq!(decoded, Ok(None), "{cut}");
         }
         assert!(Value::parse(b"HTTP/1.1 400 Bad Request\r\n").is_err());

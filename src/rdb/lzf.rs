@@ -12,6 +12,8 @@
 //! are valid. This compressor searches as liblzf does with the settings of Redis,
 //! so that payloads are the same byte for byte.
 
+use std::cell::RefCell;
+
 /// The longest run of literal bytes.
 const MAX_LITERAL: usize = 1 << 5;
 
@@ -29,24 +31,21 @@ const SHORT_MATCH: usize = 16;
 
 const HASH_BITS: u32 = 16;
 
-/// A reusable compressor. Its 256 KiB hash table of three-byte sequences is allocated on first use.
-#[derive(Debug, Default)]
-pub struct Compressor {
-    seen: Seen,
+thread_local! {
+    /// Clearing its 256 KiB would cost far more than compressing a short string, so each thread keeps one.
+    static SEEN: RefCell<Seen> = RefCell::default();
 }
 
-impl Compressor {
-    /// Compresses into at most `limit` bytes; `None` if that is too little.
-    pub fn compress(&mut self, input: &[u8], limit: usize) -> Option<Vec<u8>> {
-        if input.is_empty() || limit == 0 {
-            return None;
-        }
-        self.seen.begin(input.len());
-        compress(input, limit, &mut self.seen)
+/// Compresses into at most `limit` bytes; `None` if that is too little.
+pub fn compress(input: &[u8], limit: usize) -> Option<Vec<u8>> {
+    if input.is_empty() || limit == 0 {
+        return None;
     }
+    SEEN.with_borrow_mut(|seen| compress_with(input, limit, seen))
 }
 
-fn compress(input: &[u8], limit: usize, seen: &mut Seen) -> Option<Vec<u8>> {
+fn compress_with(input: &[u8], limit: usize, seen: &mut Seen) -> Option<Vec<u8>> {
+    seen.begin(input.len());
     let mut out = Output {
         bytes: vec![0],
         literals: 0,
@@ -278,7 +277,7 @@ mod tests {
         fn compression_round_trips(
             input in proptest::collection::vec(0_u8..4, 1..3000),
         ) {
-            if let Some(compressed) = Compressor::default().compress(&input, input.len()) {
+            if let Some(compressed) = compress(&input, input.len()) {
                 prop_assert!(compressed.len() <= input.len());
                 prop_assert_eq!(decompress(&compressed, input.len()), Some(input.clone()));
                 prop_assert_eq!(decompress(&compressed, input.len() - 1), None);
@@ -286,15 +285,15 @@ mod tests {
             }
         }
 
-        /// Table entries from earlier inputs must not affect later ones.
+        /// Table entries from earlier inputs must not affect later ones, even when the positions pass 4 GiB.
         #[test]
-        fn a_compressor_that_was_used_compresses_as_a_new_one(
+        fn a_table_that_was_used_compresses_as_a_new_one(
             texts in proptest::collection::vec(proptest::collection::vec(0_u8..3, 1..200), 1..6),
         ) {
-            let mut used = Compressor::default();
+            SEEN.with_borrow_mut(|seen| seen.end = seen.end.max(u32::MAX - 300));
             for text in texts {
-                let compressed = used.compress(&text, text.len());
-                prop_assert_eq!(compressed, Compressor::default().compress(&text, text.len()));
+                let compressed = compress(&text, text.len());
+                prop_assert_eq!(compressed, compress_with(&text, text.len(), &mut Seen::default()));
             }
         }
 
@@ -312,7 +311,7 @@ mod tests {
     #[test]
     fn a_run_of_one_byte_compresses_to_copies_of_itself() {
         let text = vec![b'x'; 1000];
-        let compressed = Compressor::default().compress(&text, 996).unwrap();
+        let compressed = compress(&text, 996).unwrap();
         assert!(compressed.len() < 20, "{compressed:?}");
         assert_eq!(decompress(&compressed, 1000).unwrap(), text);
     }
@@ -320,10 +319,7 @@ mod tests {
     #[test]
     fn noise_is_not_compressed() {
         let noise: Vec<u8> = (0..=255).collect();
-        assert_eq!(
-            Compressor::default().compress(&noise, noise.len() - 4),
-            None
-        );
+        assert_eq!(compress(&noise, noise.len() - 4), None);
     }
 
     #[test]

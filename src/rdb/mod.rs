@@ -105,10 +105,7 @@ const LIBRARY: u8 = 245;
 
 /// The payload of FUNCTION DUMP.
 pub fn dump_libraries<'a>(codes: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
-    let mut payload = Payload {
-        bytes: Vec::new(),
-        compressor: lzf::Compressor::default(),
-    };
+    let mut payload = Payload { bytes: Vec::new() };
     for code in codes {
         payload.bytes.push(LIBRARY);
         payload.string(code);
@@ -142,15 +139,11 @@ fn split_footer(payload: &[u8]) -> Option<(&[u8], u16)> {
 /// A payload that is being written.
 struct Payload {
     bytes: Vec<u8>,
-    compressor: lzf::Compressor,
 }
 
 impl Payload {
     fn new(kind: u8) -> Self {
-        Self {
-            bytes: vec![kind],
-            compressor: lzf::Compressor::default(),
-        }
+        Self { bytes: vec![kind] }
     }
 
     fn length(&mut self, length: usize) {
@@ -158,7 +151,7 @@ impl Payload {
     }
 
     fn string(&mut self, value: &[u8]) {
-        string::write(&mut self.bytes, value, &mut self.compressor);
+        string::write(&mut self.bytes, value);
     }
 
     /// Appends the version and the checksum.

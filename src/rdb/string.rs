@@ -25,12 +25,12 @@ const NEVER_COMPRESSED: usize = 20;
 const LEAST_SAVED: usize = 4;
 
 /// Appends a string in the form Redis would choose.
-pub fn write(out: &mut Vec<u8>, value: &[u8], compressor: &mut lzf::Compressor) {
+pub fn write(out: &mut Vec<u8>, value: &[u8]) {
     if let Some(integer) = exact_integer(value) {
         return write_integer(out, integer);
     }
     if value.len() > NEVER_COMPRESSED
-        && let Some(compressed) = compressor.compress(value, value.len() - LEAST_SAVED)
+        && let Some(compressed) = lzf::compress(value, value.len() - LEAST_SAVED)
     {
         out.push(mark(LZF));
         length::write(out, compressed.len() as u64);

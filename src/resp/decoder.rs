@@ -3,6 +3,7 @@
 //! The `redis-protocol` crate decodes each string, error, number and null. It never sees an array or a map: it would
 //! recurse without a limit, lose the order of a map, and start again whenever more bytes arrive.
 
+use bytes::{Buf as _, BytesMut};
 use redis_protocol::resp3::decode::complete::decode_range;
 use redis_protocol::resp3::types::RangeFrame;
 
@@ -54,11 +55,11 @@ impl ReplyDecoder {
     }
 
     /// Like [`Self::take`], for a connection's buffer. `None`: more bytes are needed.
-    pub fn drain(&mut self, buffer: &mut Vec<u8>) -> Result<Option<Value>, ParseError> {
-        let mut rest = buffer.as_slice();
+    pub fn drain(&mut self, buffer: &mut BytesMut) -> Result<Option<Value>, ParseError> {
+        let mut rest = &**buffer;
         let taken = self.take(&mut rest);
         let length = buffer.len() - rest.len();
-        buffer.drain(..length);
+        buffer.advance(length);
         match taken {
             Err(ParseError::Incomplete) => Ok(None),
             taken => taken.map(Some),
@@ -151,9 +152,10 @@ mod tests {
     #[test]
     fn only_an_unfinished_element_stays_in_the_buffer() {
         let wire = format!("*900\r\n{}", "%1\r\n$1\r\na\r\n,1.50\r\n".repeat(900));
-        let (mut decoder, mut buffer, mut replies) = (ReplyDecoder::default(), vec![], vec![]);
+        let (mut decoder, mut buffer, mut replies) =
+            (ReplyDecoder::default(), BytesMut::new(), vec![]);
         for byte in wire.repeat(2).bytes() {
-            buffer.push(byte);
+            buffer.extend([byte]);
             replies.extend(decoder.drain(&mut buffer).unwrap());
             assert!(buffer.len() < 7);
         }
@@ -164,7 +166,7 @@ mod tests {
     #[test]
     fn endless_nesting_and_endless_lines_are_refused() {
         for part in ["*1\r\n", "~1\r\n", ">1\r\n", "%1\r\n", "|1\r\n", "++++"] {
-            let mut wire = part.repeat(300_000).into_bytes();
+            let mut wire = BytesMut::from(part.repeat(300_000).as_str());
             assert!(ReplyDecoder::default().drain(&mut wire).is_err(), "{part}");
         }
     }

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
+use bytes::BytesMut;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
@@ -125,7 +126,7 @@ impl Client {
             .write_all(&output.concat())
             .await
             .map_err(|_| lost())?;
-        let (mut input, mut replies) = (Vec::new(), Vec::new());
+        let (mut input, mut replies) = (BytesMut::new(), Vec::new());
         let (mut decoder, mut received) = (ReplyDecoder::default(), 0);
         while replies.len() < requests.len() {
             let next = decoder.drain(&mut input);
