@@ -111,6 +111,12 @@ fn concurrent_writers_lose_no_item_through_a_kill_and_a_split() {
 
     cluster.nodes.remove(0).kill();
     await_progress(&writers[LIBRARIES.len()..]);
+    // Regression: Spring on Jedis never reached a node that its first map had lacked.
+    let port = cluster.slot_ports[1];
+    let mut cluster_drivers = CLUSTER_LIBRARIES.map(|it| Driver::start(it, "cluster", port));
+    for driver in &mut cluster_drivers {
+        until(&true, || Ok(driver.call(key, "get").starts_with("ok ")));
+    }
     cluster.nodes.insert(0, cluster.launches[0].start());
     cluster.await_status("reachable", "4");
     await_progress(&writers);
@@ -126,13 +132,15 @@ fn concurrent_writers_lose_no_item_through_a_kill_and_a_split() {
     }
 
     cluster.heal();
-    let port = cluster.slot_ports[1];
-    drivers.extend(CLUSTER_LIBRARIES.map(|it| Driver::start(it, "cluster", port)));
+    drivers.extend(cluster_drivers);
     drivers.push(Driver::start("ioredis", "pipelined", port));
     for request in ["get", "add last"] {
         for driver in &mut drivers {
-            until(&Vec::new(), || {
-                Ok(missing_items(&driver.call(key, request), &items))
+            until(&None, || {
+                let outcome = driver.call(key, request);
+                let missing = missing_items(&outcome, &items).len();
+                let name = &driver.name;
+                Ok((missing > 0).then(|| format!("{name} lacks {missing} items: {outcome:.300}")))
             });
         }
     }

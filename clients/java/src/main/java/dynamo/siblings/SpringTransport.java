@@ -4,6 +4,7 @@ import io.lettuce.core.AbstractRedisAsyncCommands;
 import java.util.List;
 import java.util.Objects;
 import java.util.stream.Stream;
+import org.springframework.dao.DataAccessResourceFailureException;
 import org.springframework.data.redis.connection.RedisClusterConnection;
 import org.springframework.data.redis.connection.RedisConnectionFactory;
 import org.springframework.data.redis.connection.jedis.JedisConnection;
@@ -31,12 +32,31 @@ public final class SpringTransport implements Transport {
                 }
             }
             if (connection instanceof RedisClusterConnection cluster) {
-                return cluster.execute(command, key, arguments);
+                return sendToJedisCluster(cluster, command, key, arguments);
             }
             if (connection instanceof JedisConnection jedis) {
                 return jedis.execute(command, Stream.concat(Stream.of(key), arguments.stream()).toArray(byte[][]::new));
             }
             throw new UnsupportedOperationException("expected Lettuce or Jedis, but got " + connection.getClass());
+        }
+    }
+
+    /**
+     * Spring's `execute` never sends a command twice, unlike Jedis itself. But it reaches only the nodes of Jedis's last
+     * map, and does not renew that. So after such a failure, a read through Jedis gets it redirected to the new node.
+     */
+    private static Object sendToJedisCluster(
+            RedisClusterConnection cluster, String command, byte[] key, List<byte[]> arguments) {
+        try {
+            return cluster.execute(command, key, arguments);
+        } catch (DataAccessResourceFailureException error) {
+            try {
+                cluster.keyCommands().type(key);
+            } catch (RuntimeException other) {
+                // The caller must not take a refusal of the read for one of its write.
+                error.addSuppressed(other);
+            }
+            throw error;
         }
     }
 
