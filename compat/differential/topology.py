@@ -138,9 +138,11 @@ def real_forms(program: Path) -> Forms:
         forms = all_forms(first.port, sentinels[0].port, "all up")
 
         ask(replica.port, f"CLUSTER MEET 127.0.0.1 {first.port}")
-        follow = f"CLUSTER REPLICATE {ask(first.port, 'CLUSTER MYID').text.decode()}"
+        first_id = ask(first.port, "CLUSTER MYID").text.decode()
+        follow = f"CLUSTER REPLICATE {first_id}"
         wait_until(lambda: ask(replica.port, follow).text == b"OK", follow)
-        all_know(primaries, "CLUSTER NODES", b"slave", 1)
+        # Gossip can tell a node that another is a replica, before it learns of which primary.
+        all_know(primaries, f"CLUSTER REPLICAS {first_id}", b"slave", 1)
         for server in replica, replicas[1], sentinels[2]:
             server.process.kill()
         wait_for_failures(first.port, sentinels[0].port)

@@ -13,6 +13,7 @@ import os
 import sys
 import threading
 import time
+import traceback
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
@@ -225,6 +226,7 @@ def work_through(change):
             heard[name] += [int(it) for it in driver.call("HEARD").split(b",") if it]
         except Exception as error:
             errors.append(f"{name}: {error!r}")
+            traceback.print_exc()
 
     with Loops() as loops:
         for name, driver in DRIVERS.items():
