@@ -22,6 +22,9 @@ const FIXED: u64 = 1 << 13;
 /// The number of keys in the skewed load.
 const KEYS: u64 = 100_000;
 
+/// The number of skewed loads. In a single one, chance decides which nodes share the hottest keys.
+const SKEWED_LOADS: u64 = 10;
+
 /// The next `SplitMix64` pseudorandom number.
 fn random(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
@@ -39,11 +42,15 @@ fn even() -> Load {
 }
 
 /// A tenth of the keys gets half of all requests (Zipf, 0.7).
-fn skewed() -> Load {
-    let mut state = 7;
+fn skewed(mut state: u64) -> Load {
     let keys = 1..=KEYS;
     keys.map(|rank| (random(&mut state), (rank as f64).powf(-0.7)))
         .collect()
+}
+
+fn mean_efficiency(loads: &[Load], owners: impl Fn(u64) -> Vec<usize>) -> f64 {
+    let sum: f64 = loads.iter().map(|load| efficiency(load, &owners)).sum();
+    sum / loads.len() as f64
 }
 
 /// The mean load divided by the busiest node's load. A request counts for every owner of its key.
@@ -116,13 +123,14 @@ fn placed_partitions_are_the_most_even() {
     for entries in [256u16, 1024] {
         let (tokens, layout) = (tokens(entries.into()), after_churn(entries));
         assert_eq!(layout.members().len(), NODES);
-        for (name, load) in [("even", even()), ("skewed", skewed())] {
-            let first = efficiency(&load, |place| clockwise(&tokens, place));
-            let second = efficiency(&load, |place| {
+        let skewed = (0..SKEWED_LOADS).map(skewed).collect();
+        for (name, loads) in [("even", vec![even()]), ("skewed", skewed)] {
+            let first = mean_efficiency(&loads, |place| clockwise(&tokens, place));
+            let second = mean_efficiency(&loads, |place| {
                 let partition = ((u128::from(place) * u128::from(FIXED)) >> 64) as u64;
                 clockwise(&tokens, (partition + 1).wrapping_mul(u64::MAX / FIXED))
             });
-            let third = efficiency(&load, |place| placed(&layout, place));
+            let third = mean_efficiency(&loads, |place| placed(&layout, place));
             println!("| {entries} | {name} | {first:.2} | {second:.2} | {third:.2} |");
             assert!(third > first && third > second, "{entries} {name}");
             assert!(name != "even" || third > 0.95, "{entries}: {third}");
