@@ -44,9 +44,17 @@ fn commands_load_only_the_elements_that_they_need() {
     pair.run("ZRANGE z 0 -1");
     assert_eq!(pair.0.run("GETVERSIONS z"), context);
     pair.0.make_cold();
+    // The elements of a sorted set take several times the memory of a list's.
+    let whole_sorted_set = Pair::filled("x").1;
     for lines in NEED_LITTLE.split('|') {
         pair.run(lines);
         let bytes = pair.0.bytes();
+        let mut words = lines.split([' ', ';']);
+        let whole = if words.any(|word| matches!(word, "z" | "x" | "g")) {
+            whole_sorted_set
+        } else {
+            whole
+        };
         assert!(bytes * 5 < whole, "{lines}: {bytes} of {whole} bytes");
         pair.0.make_cold();
     }
