@@ -6,8 +6,8 @@ use std::thread;
 
 use super::server::free_port;
 
-/// Starts the proxy and returns its port. `handle` gets each request, the client's socket and the node's. Replies of the
-/// node pass unchanged. A client must send each request in one write of at most 4 kB.
+/// Starts the proxy and returns its port. `handle` gets each request, the client's socket and the node's. Replies of
+/// the node pass unchanged. A client must send each request in one write of at most 4 kB.
 pub(crate) fn start<H>(node_port: u16, handle: H) -> u16
 where
     H: Fn(&[u8], &mut TcpStream, &mut TcpStream) -> io::Result<()> + Clone + Send + 'static,

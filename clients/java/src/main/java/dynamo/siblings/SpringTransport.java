@@ -42,7 +42,7 @@ public final class SpringTransport implements Transport {
     }
 
     /**
-     * Spring's `execute` never sends a command twice, unlike Jedis itself. But it reaches only the nodes of Jedis's last
+     * Spring's `execute` never sends a command twice, unlike Jedis itself. But it reaches only the nodes of Jedis's
      * map, and does not renew that. So after such a failure, a read through Jedis gets it redirected to the new node.
      */
     private static Object sendToJedisCluster(
