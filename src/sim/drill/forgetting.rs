@@ -18,6 +18,9 @@ use crate::sim::script::restore_requests;
 /// Long enough for floors to rise and tombstones to be collected.
 const FORGOTTEN_MS: u64 = 15_000;
 
+/// Long enough for a floor to rise on a node without tombstones, which skips most periods of GC.
+const IDLE_RISE_MS: u64 = 50_000;
+
 /// Some rules of GC apply only after the routing table has been unchanged for this long.
 const STABLE_MS: u64 = 60_000;
 
@@ -103,27 +106,28 @@ impl Drill<'_> {
             .await;
     }
 
-    /// An owner that has missed a write starts a repair, and is cut off again before it receives the write (G2).
+    /// An owner that has missed a write starts a repair, and is cut off before it receives the write (G2).
     pub(super) async fn interrupted(&mut self) {
         let Some(cast) = self.cast() else { return };
         let key = self.key(&cast, "p");
-        // It still reaches the other members, because a node without peers holds its floors.
-        self.cut(cast.last, self.first);
-        self.cut(cast.last, cast.kept);
+        // If it were only cut off, it would claim the seat, and that claim's sync would bring it the write.
+        self.strike(&Fault::Kill(cast.last));
         wait_ms(NOTICED_MS).await;
         self.burst(self.first, Each::Set, &key).await;
         delete_for(self.first, &cast, STEP_MS).await;
+        // It still reaches the other members, because a node without peers holds its floors.
+        self.cut(cast.last, self.first);
         self.strike(&Fault::Slow(cast.last, cast.kept, 40));
-        self.join(cast.last, cast.kept);
+        self.director.machine(cast.last, Machine::restart);
         let repairs = |node: &Node| node.repairs.running.load(Relaxed) > 0;
         self.until(STEP_MS, |drill| drill.at(cast.last, repairs) == Some(true))
             .await;
         self.cut(cast.last, cast.kept);
-        delete_for(cast.last, &cast, STEP_MS).await;
+        wait_ms(IDLE_RISE_MS).await;
     }
 }
 
-/// Creates tombstones for `ms`, because floors rise only while some exist. The oracle ignores these keys.
+/// Creates tombstones for `ms`, because floors rise quickly only while some exist. The oracle ignores these keys.
 async fn delete_for(node: Host, cast: &Cast, ms: u64) {
     let until = simulated_ms() + ms;
     while simulated_ms() < until {

@@ -1,7 +1,7 @@
 //! Drills of layout changes with strict quorums: a read returns the acknowledged write on any node and under any layout
 //! (counterexample F11).
 
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, spawn_local};
 
 use super::order::finish;
 use super::{Drill, NOTICED_MS, tell, wait_ms};
@@ -74,12 +74,13 @@ impl Drill<'_> {
         self.cut(self.first, heir);
         wait_ms(NOTICED_MS).await;
         let (tags, mut keys, mut bursts) = (self.fresh("p"), Vec::new(), Vec::new());
+        // The writes must go on while the command waits for its ballot and for the first node.
+        bursts.push(spawn_local(lower_weight(cast.last, cast.last)));
+        let mut has_begun = false;
         for round in 0..STEP_MS / 80 {
-            if round == 2 {
-                lower_weight(cast.last, cast.last).await;
-            }
-            if round > 10 && !self.waits_for_data(heir) {
-                break;
+            match (has_begun, self.waits_for_data(heir)) {
+                (true, false) => break,
+                (_, waits) => has_begun = waits,
             }
             let new: Vec<String> = tags
                 .iter()
