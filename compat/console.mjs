@@ -594,7 +594,10 @@ try {
   page.on('pageerror', (error) => problems.push(error.message));
   page.on('request', (request) => new URL(request.url()).origin !== origin && problems.push(request.url()));
   for (const step of STEPS) {
-    await step(page, origin, problems);
+    await step(page, origin, problems).catch(async (error) => {
+      console.error(`${step.name} has failed at ${page.url()}:\n${await page.locator('body').innerText()}`, problems);
+      throw error;
+    });
     assert.deepEqual(problems, []);
     console.log(`ok ${step.name}`);
   }

@@ -139,8 +139,13 @@ impl Chooser<'_> {
         let is_slow = |to: NodeIndex| self.attempt.compared && self.plane.lags(to);
         let answers =
             |to: &NodeIndex| *to == NodeIndex::ME || self.plane.is_up(*to) && !is_slow(*to);
-        let seat = self.find_writer(Writes::Global, partition).filter(answers);
-        seat.or_else(|| self.find_reader(partition))
+        let seat = if self.session.watched.is_empty() {
+            self.find_writer(Writes::Global, partition)
+        } else {
+            // WATCH asks the presumed seat even after a refusal, and a read elsewhere would abort the EXEC.
+            self.plane.routing.route(partition).seat
+        };
+        seat.filter(answers).or_else(|| self.find_reader(partition))
     }
 
     /// Locates a command on ordinary keys. Sets `must_split` if it must be a transaction.

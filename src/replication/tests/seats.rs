@@ -510,6 +510,28 @@ fn an_exec_that_was_refused_is_sent_to_another_owner() {
     assert_eq!(peer.plane.coordinator(partition), Some(other));
 }
 
+/// Regression: for a second after a refusal, the read went to another owner than WATCH had, so every EXEC aborted.
+#[test]
+fn a_refused_write_does_not_divert_the_reads_of_a_watch() {
+    let mut world = World::of_three();
+    let peer = &mut world.peers[1];
+    let partition = peer.node.keyspace.place(b"k").partition;
+    let (seat, other) = (index(1, 0), index(1, 2));
+    peer.plane.note_seat_refusal(partition, seat);
+    assert_eq!(peer.plane.coordinator(partition), Some(other));
+    let source = peer.plane.routing.node(seat).expect("a member").id;
+    peer.session.note_watch_source(partition, source);
+    peer.session.watched.push(crate::session::Watched {
+        database: peer.session.database,
+        key: b"k".as_slice().into(),
+        fingerprint: 7,
+    });
+    let mut pending = PendingReplies::default();
+    let ended = peer.execute(&["GET", "k"], Some(&mut pending), &mut Vec::new());
+    assert_eq!(ended, Ended::Sent);
+    assert_eq!(peer.session.watched[0].fingerprint, 7);
+}
+
 /// Regression: routing ignored the subcommand of `OBJECT ENCODING k`, found no key, and ran it at another key's seat.
 #[test]
 fn an_exec_goes_where_the_keys_of_its_subcommands_are() {
