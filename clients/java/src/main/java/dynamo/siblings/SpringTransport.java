@@ -5,6 +5,7 @@ import java.util.List;
 import java.util.Objects;
 import java.util.stream.Stream;
 import org.springframework.dao.DataAccessResourceFailureException;
+import org.springframework.data.redis.RedisConnectionFailureException;
 import org.springframework.data.redis.connection.RedisClusterConnection;
 import org.springframework.data.redis.connection.RedisConnectionFactory;
 import org.springframework.data.redis.connection.jedis.JedisConnection;
@@ -43,12 +44,15 @@ public final class SpringTransport implements Transport {
 
     /**
      * Spring's `execute` never sends a command twice, unlike Jedis itself. But it reaches only the nodes of Jedis's
-     * map, and does not renew that. So after such a failure, a read through Jedis gets it redirected to the new node.
+     * map, and does not renew that. So if the node is unknown, a read through Jedis gets it redirected to that node.
      */
     private static Object sendToJedisCluster(
             RedisClusterConnection cluster, String command, byte[] key, List<byte[]> arguments) {
         try {
             return cluster.execute(command, key, arguments);
+        } catch (RedisConnectionFailureException error) {
+            // The node is known. Jedis would retry the read, and only delay this error.
+            throw error;
         } catch (DataAccessResourceFailureException error) {
             try {
                 cluster.keyCommands().type(key);
