@@ -143,7 +143,7 @@ impl Chooser<'_> {
             self.find_writer(Writes::Global, partition)
         } else {
             // WATCH asks the presumed seat even after a refusal, and a read elsewhere would abort the EXEC.
-            self.plane.routing.route(partition).seat
+            self.plane.seat(partition)
         };
         seat.filter(answers).or_else(|| self.find_reader(partition))
     }
