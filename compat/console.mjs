@@ -595,7 +595,8 @@ try {
   page.on('request', (request) => new URL(request.url()).origin !== origin && problems.push(request.url()));
   for (const step of STEPS) {
     await step(page, origin, problems).catch(async (error) => {
-      console.error(`${step.name} has failed at ${page.url()}:\n${await page.locator('body').innerText()}`, problems);
+      const text = await page.locator('body').innerText().catch(String);
+      console.error(`${step.name} has failed at ${page.url()}:\n${text}`, problems);
       throw error;
     });
     assert.deepEqual(problems, []);

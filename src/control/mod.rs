@@ -162,11 +162,7 @@ impl Control {
             lifecycle,
         } = joined;
         let (begins, is_first) = (memory.begins(), memory.is_first());
-        let actor = {
-            let actors = node.keyspace.actors.lock();
-            actors.actor(node.keyspace.actor())
-        };
-        me.actor = actor.expect("this life's actor was interned when the keyspace was made");
+        me.actor = node.keyspace.incarnation();
         // Read the entry before gossip replaces it with the current incarnation's.
         let former = memory.state().members().get(node.id);
         node.messages.start(Incarnation {

@@ -59,12 +59,16 @@ impl Node {
             let bound = heard.max(unnoticed.unwrap_or_default().min(last));
             (heard > Hlc(0)).then_some((actor, bound))
         });
-        let me = actors.actor(self.keyspace.actor());
-        let own = me.map(|actor| (actor, last));
-        let named: Vec<_> = own.into_iter().chain(peers).collect();
-        let all = actors.entries().iter();
-        let others = all.filter(|actor| named.iter().all(|(known, _)| known != *actor));
-        let others = others.map(|actor| (*actor, last)).collect();
+        let own = (self.keyspace.incarnation(), last);
+        let mut named: Vec<_> = std::iter::once(own).chain(peers).collect();
+        let mut others = Vec::new();
+        for &actor in actors.entries() {
+            match named.iter().find(|it| it.0.shares_incarnation(actor)) {
+                Some(&(first, bound)) if first != actor => named.push((actor, bound)),
+                Some(_) => {}
+                None => others.push((actor, last)),
+            }
+        }
         Fixed { named, others }
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::gc::replication_barrier::Barrier;
 use super::partition_sync::{RepairDriver, STEP};
-use crate::engine::transaction::{LedgerView, own_actor};
+use crate::engine::transaction::LedgerView;
 use crate::env::clock::sleep;
 use crate::env::task;
 use crate::node::Node;
@@ -89,7 +89,7 @@ impl RepairDriver {
     async fn lead_activation(&self) {
         let node = &self.worker.node;
         let leader = self.activation.leader.take();
-        let mut leader = leader.unwrap_or_else(|| Leader::new(own_actor(&node.keyspace)));
+        let mut leader = leader.unwrap_or_else(|| Leader::new(node.keyspace.incarnation()));
         while node.facts.activation.is_pending() {
             let leads = node
                 .routing()

@@ -4,6 +4,7 @@
 //! this node's floors once per period.
 
 mod horizon;
+mod renewal;
 pub mod replication_barrier;
 mod retirement;
 
@@ -17,8 +18,8 @@ use crate::engine::replication::routing_table::{NodeIndex, RoutingTable};
 use crate::node::Node;
 use crate::node::status::jobs::Job;
 use crate::protocol::anti_entropy::Row;
-use crate::protocol::gc::Rising;
 use crate::protocol::gc::retirement::Progress;
+use crate::protocol::gc::{Floors, Rising};
 use crate::replication::rpc;
 use crate::types::{NodeId, PartitionId};
 
@@ -43,6 +44,7 @@ pub struct GcState {
     /// The pending floors, which this node has learned but does not use yet.
     pub(super) rising: RefCell<Rising>,
     pub(super) rounds: retirement::Rounds,
+    renewal: renewal::Renewal,
     /// The value of `floors.lost()` when the current period began. If it changes, the pending floors are discarded.
     lost: Cell<u64>,
     /// When the next period is due.
@@ -71,16 +73,30 @@ impl RepairDriver {
         let node = &self.worker.node;
         let ids = || rows.iter().flat_map(|row| row.partitions());
         self.note_progress(with, ids(), Progress::Comparing);
+        let floors = self
+            .floors_of(with, ids(), rpc::summaries(node, ids()))
+            .await;
+        let mut rising = self.gc.rising.borrow_mut();
+        rising.told(with, floors.unwrap_or_default());
+    }
+
+    /// A peer's floors, without the entries that `summaries` show this node to have.
+    async fn floors_of(
+        &self,
+        with: NodeId,
+        ids: impl Iterator<Item = PartitionId>,
+        summaries: Vec<u8>,
+    ) -> Option<Floors> {
+        let node = &self.worker.node;
         let call = rpc::Floors::call(&rpc::FloorsRequest {
-            partitions: rpc::bitmap(ids(), node.keyspace.partition_count()).into(),
-            summaries: rpc::summaries(node, ids()),
+            partitions: rpc::bitmap(ids, node.keyspace.partition_count()).into(),
+            summaries,
         });
         let reply = self.worker.call(with, &call).await;
         let floors =
             reply.and_then(|it| rpc::take_floors(node, &it.0).or(Err(rpc::RpcError::Malformed)));
         node.record_job(Job::TombstoneGc.with(with), &floors);
-        let mut rising = self.gc.rising.borrow_mut();
-        rising.told(with, floors.unwrap_or_default());
+        floors.ok()
     }
 
     /// Runs on each tick, and ends the current period if it is due.

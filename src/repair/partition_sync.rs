@@ -135,6 +135,7 @@ impl RepairDriver {
             self.gc_step(&routing);
             self.horizon_step(&routing);
             self.report_releases(&routing);
+            self.renewal_step(&routing);
             self.retirement_step(&routing);
             self.activation_step();
             self.compare_step();

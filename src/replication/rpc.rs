@@ -144,6 +144,10 @@ fn serve(
                 Err(error) => out.error(error),
             }
         }
+        Request::Successor(actor) => match node.engine().intern_actor(actor) {
+            Ok(_) => Successor::reply(&(), out),
+            Err(error) => out.error(error),
+        },
         Request::Hashes(RowList(rows)) => {
             Hashes::reply(&HashList(node.hashes(&rows)), out);
             // The size of the reply goes into the repair statistics.

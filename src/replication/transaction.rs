@@ -38,7 +38,7 @@ use super::route::Router;
 use crate::commands::elsewhere::{Before, Elsewhere as _};
 use crate::commands::{Command, ReplayRoom};
 use crate::engine::replication::routing_table::{NodeIndex, RoutingTable};
-use crate::engine::transaction::{Ledger, own_actor, select};
+use crate::engine::transaction::{Ledger, select};
 use crate::engine::{Locked, Refusal, WriteBatch};
 use crate::node::Node;
 use crate::node::status::stats::WorkerStats;
@@ -229,7 +229,7 @@ impl Participant {
             // The database is a placeholder: `select` sets it for each key.
             let mut keys = Locked::new(&node.keyspace, Database(0), node.clock.wall(), write_batch);
             // An executor on this node notes the uses of its keys itself.
-            keys.no_touch = terms.owner.id.actor == own_actor(&node.keyspace);
+            keys.no_touch = terms.owner.id.actor == node.keyspace.incarnation();
             self.lock_mutex(&node, &mut keys)?;
             let intent = match self.intent_to_apply(&mut keys, terms) {
                 Ok(intent) => intent,

@@ -4,6 +4,9 @@ use std::fmt;
 
 /// The identity under which a node writes, chosen at random at every start. A node that has lost data thus never
 /// continues a history that it no longer has.
+///
+/// One run of a process is an *incarnation*, and is named by its first actor. It can go on to a
+/// [successor](Self::successor), which the ID itself relates to that name.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Actor(pub u64);
 
@@ -79,10 +82,24 @@ impl Actor {
     /// These 12 bits are fixed since 0.9.0. That leaves 52 random ones, and one earlier ID in 4,096 has the same bits.
     const TAG_BITS: u64 = 0xfff0_0000;
     const TAG: u64 = 0x0900_0000;
+    /// The actors of one incarnation differ only in these bits. Two of other incarnations have the same remaining bits
+    /// once in 10^12.
+    const SUCCESSOR_BITS: u64 = 0xfff << 52;
 
     /// The ID of a new actor.
     pub fn from_random(bits: u64) -> Self {
         Self(bits & !Self::TAG_BITS | Self::TAG)
+    }
+
+    /// One of the 4,096 IDs of this actor's incarnation. It may be in use already.
+    #[must_use]
+    pub fn successor(self, random_bits: u64) -> Self {
+        Self(self.0 ^ (random_bits & Self::SUCCESSOR_BITS))
+    }
+
+    /// Whether both are actors of the same incarnation.
+    pub fn shares_incarnation(self, other: Self) -> bool {
+        (self.0 ^ other.0) & !Self::SUCCESSOR_BITS == 0
     }
 
     /// Whether the stamps of this actor's strings show their kind of write (`record/write_kind.rs`).

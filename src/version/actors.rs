@@ -59,6 +59,12 @@ impl ActorTable {
         self.entries.get(index.0 as usize).copied()
     }
 
+    /// The known actors of the incarnation that `actor` belongs to.
+    pub fn of_incarnation(&self, actor: Actor) -> impl Iterator<Item = (ActorIndex, Actor)> {
+        let all = (0..).map(ActorIndex).zip(self.entries.iter().copied());
+        all.filter(move |(_, it)| it.shares_incarnation(actor))
+    }
+
     /// How many actors are known.
     pub fn len(&self) -> usize {
         self.entries.len()

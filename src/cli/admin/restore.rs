@@ -204,6 +204,9 @@ pub(super) fn restore(
 }
 
 /// Gives another cluster the floors of a backup, all of whose keys it has merged.
+///
+/// The backup's own cluster does not take them. It knows later writes of the same actors, so retirement would raise the
+/// entries of a lost partition over writes that only a later backup has.
 fn adopt_floors(client: &mut Client, found: &Found) -> anyhow::Result<()> {
     let status = client.call(&["RING", "STATUS"])?;
     let is_own = found.is_of(&status.field("cluster").map_or_default(Value::plain));

@@ -139,13 +139,14 @@ fn writer(
     actors: &ActorTable,
     by: ActorIndex,
 ) -> Option<NodeIndex> {
-    if by == node.keyspace.actor() {
+    let by = actors.actor(by)?;
+    if by.shares_incarnation(node.keyspace.incarnation()) {
         return Some(NodeIndex::ME);
     }
     let mut peers = (1..routing.nodes.len()).map(|place| NodeIndex(place as u16));
     peers.find(|peer| {
         let minted = node.heartbeats.incarnation(*peer);
-        minted.is_some_and(|(actor, _)| actors.index(actor) == Some(by))
+        minted.is_some_and(|(actor, _)| actor.shares_incarnation(by))
     })
 }
 

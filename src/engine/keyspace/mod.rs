@@ -36,6 +36,7 @@ pub mod locks;
 pub mod long_scripts;
 pub mod merge;
 pub mod merge_policy;
+mod own_actor;
 pub mod partition;
 pub mod policy;
 pub mod portable;
@@ -65,7 +66,8 @@ use crate::engine::storage::wal::chains::Chains;
 use crate::engine::transaction::LedgerKeys;
 use crate::protocol::seat::Incumbency;
 use crate::types::{
-    ActorIndex, Database, Hlc, KeyLocation, KeyRef, PartitionId, Token, WallMs, hash_tag, slot_of,
+    Actor, ActorIndex, Database, Hlc, KeyLocation, KeyRef, PartitionId, Token, WallMs, hash_tag,
+    slot_of,
 };
 use crate::version::{ActorTable, Floor};
 use actors::SharedActors;
@@ -75,9 +77,9 @@ use eviction::victims::{Eviction, Use};
 use hlc::HybridClock;
 use long_scripts::LongScripts;
 use merge_policy::MergeRunner;
+use own_actor::OwnActor;
 use partition::{Partition, Sizes, Space};
 use policy::Policies;
-use rollback::OwnActor;
 pub use sums::Sums;
 
 /// The parameters of a new keyspace.
@@ -177,9 +179,8 @@ pub struct Keyspace {
     pub incremental_deletes: IncrementalDeletes,
     /// The key under which each partition stores its transaction ledger: the intents and decisions.
     pub ledgers: LedgerKeys,
-    /// How often the keys of an undecided intent were unlocked.
-    /// Such an intent may still append to a stream, so this node's own appends then continue under a new owner ID.
-    pub opened_intents: AtomicU64,
+    /// How often this node has taken a new owner ID for its appends to streams (`Locked::stream_owner`).
+    pub stream_owners: AtomicU64,
     /// Scripts that may hold their partitions for long.
     pub long_scripts: LongScripts,
     /// Keyspace notifications.
@@ -204,7 +205,10 @@ impl Keyspace {
             partitions: (0..founding.partitions).map(partition).collect(),
             token_key: founding.token_key,
             context_key: founding.context_key,
-            own_actor: OwnActor::new(founding.actor),
+            own_actor: OwnActor::new(
+                founding.actor,
+                founding.actors.actor(founding.actor).unwrap_or(Actor(0)),
+            ),
             actors: Arc::new(SharedActors::new(founding.actors)),
             clock: HybridClock::new(founding.clock_from, founding.ceiling),
             floors,
@@ -224,7 +228,7 @@ impl Keyspace {
             handoff: Handoff::default(),
             incremental_deletes: IncrementalDeletes::default(),
             ledgers: LedgerKeys::default(),
-            opened_intents: AtomicU64::new(0),
+            stream_owners: AtomicU64::new(0),
             long_scripts: LongScripts::default(),
             events: Events::default(),
             cold_deadlines: expiry::cold::ColdDeadlines::default(),

@@ -7,63 +7,20 @@
 //! 2. If so, the node becomes *forgetful*: each write claims only its own dot.
 //! 3. Outside the partition locks, the node records the loss and takes a new actor.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-
 use crate::engine::{Keyspace, Locked, Place};
 use crate::types::injected::{Bug, is_injected};
-use crate::types::{Actor, ActorIndex, Hlc};
+use crate::types::{Actor, Hlc};
 use crate::version::Dot;
 
-/// The actor under which this node writes.
-#[derive(Debug)]
-pub(super) struct OwnActor {
-    /// The commit log has the actor before it is stored here.
-    index: AtomicU32,
-    /// Set from the detection of a rollback until `index` has been replaced.
-    is_forgetful: AtomicBool,
-}
-
-impl OwnActor {
-    pub(super) fn new(actor: ActorIndex) -> Self {
-        Self {
-            index: AtomicU32::new(actor.0),
-            is_forgetful: AtomicBool::new(false),
-        }
-    }
-}
-
 impl Keyspace {
-    /// The actor of local writes.
-    #[inline]
-    pub fn actor(&self) -> ActorIndex {
-        ActorIndex(self.own_actor.index.load(Ordering::Relaxed))
-    }
-
-    /// Whether the node has detected a rollback, and has no new actor yet.
-    #[inline]
-    pub fn is_forgetful(&self) -> bool {
-        self.own_actor.is_forgetful.load(Ordering::Acquire)
-    }
-
-    /// Records that a peer has an unknown dot of this actor. Returns true the first time.
-    pub fn note_rollback(&self) -> bool {
-        !self.own_actor.is_forgetful.swap(true, Ordering::AcqRel)
-    }
-
     /// Whether the data was lost or rolled back: a peer has seen incarnation `life` at time `last`, but the data does
     /// not reach that far.
     pub fn has_forgotten(&self, life: Actor, last: Hlc) -> bool {
-        let index = self.actors.lock().index(life);
-        // The actors that recovery has found on disk precede the current one in the table.
-        let is_on_disk = index.is_some_and(|index| index <= self.actor());
+        let [index, own] = [life, self.incarnation()].map(|it| self.actors.lock().index(it));
+        // The actors that recovery has found on disk precede this incarnation in the table.
+        let is_on_disk = index.is_some() && index <= own;
         // A node stores a ceiling for its clock (`leased`) before it reveals a time. So an intact disk reaches `last`.
         !is_on_disk || last > self.leased
-    }
-
-    /// Switches to a new actor.
-    pub fn renew(&self, actor: ActorIndex) {
-        self.own_actor.index.store(actor.0, Ordering::Release);
-        self.own_actor.is_forgetful.store(false, Ordering::Release);
     }
 }
 
@@ -83,14 +40,14 @@ impl Locked<'_> {
         // An unknown dot of this actor has four harmless causes. The peer only echoes a floor that this node has
         // reported.
         let is_harmless = self.keyspace.floors.may_have_reported(theirs)
-// This node has dropped a record on purpose, or a tombstone at the disk limit.
-|| partition.last_dropped.is_some()
-|| theirs <= partition.tombstones_dropped_until
-// GC or a FLUSHDB has removed the write.
-|| self.locks.floor_covers(place, dot)
-|| self.watermarks().is_flushed_dot(dot)
-// The dot belongs to a prepared transaction, which the peer has merged first.
-|| partition.reservations.may_have_issued(theirs);
+            // This node has dropped a record on purpose, or a tombstone at the disk limit.
+            || partition.last_dropped.is_some()
+            || theirs <= partition.tombstones_dropped_until
+            // GC or a FLUSHDB has removed the write.
+            || self.locks.floor_covers(place, dot)
+            || self.watermarks().is_flushed_dot(dot)
+            // The dot belongs to a prepared transaction, which the peer has merged first.
+            || partition.reservations.may_have_issued(theirs);
         if !is_harmless && self.keyspace.note_rollback() {
             tracing::error!(
                 partition = place.partition.0,

@@ -37,13 +37,14 @@ impl LocalReplica<'_, '_> {
         if self.locked.keyspace.policies.load().of(key).conflict == Conflict::Siblings {
             return Ok(false);
         }
-        let own = self.locked.keyspace.actor();
+        let keyspace = self.locked.keyspace;
         let sent = record::decode(sent)?;
         let versions = sent.cells().iter().flat_map(|cell| &cell.versions);
         // The write is this node's latest version in the record. A volatile mark is no write of a client: it only says
         // that a deleted key had a TTL.
-        let mine =
-            versions.filter(|version| version.dot.actor == own && !version.is_volatile_mark());
+        let mine = versions.filter(|version| {
+            keyspace.is_own_actor(version.dot.actor) && !version.is_volatile_mark()
+        });
         let latest = mine.max_by_key(|version| version.dot.hlc);
         // An increment (a version with a run) is added to its siblings, so it cannot be hidden.
         let Some(sent_dot) = latest.filter(|it| it.counts.run.is_none()).map(|it| it.dot) else {

@@ -42,8 +42,9 @@ pub(super) async fn adopt(
     let lost = keyspace.floors.lost();
     // The source may have been restored from this cluster. A running actor alone raises its entry.
     let is_running = |actor: Actor| {
-        keyspace.actors.read().index(actor) == Some(keyspace.actor())
-            || routing.nodes.iter().any(|it| it.actor == Some(actor))
+        let members = routing.nodes.iter().filter_map(|it| it.actor);
+        let mut running = members.chain([keyspace.incarnation()]);
+        running.any(|it| it.shares_incarnation(actor))
     };
     let mut floors = Floors::new();
     for (id, seat) in keyspace.partition_ids().zip(seats) {

@@ -19,7 +19,6 @@ use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::settings::{FactUpdate, POLICY};
-use crate::engine::transaction::own_actor;
 use crate::engine::{Conflict, Policy};
 use crate::membership::{Fact, Facts};
 use crate::node::Node;
@@ -191,7 +190,7 @@ pub fn activation_report(node: &Node, task: Option<Task>) -> Report {
     ];
     let obstacle = obstacles.into_iter().find(|(applies, _)| *applies);
     Report {
-        actor: own_actor(&node.keyspace),
+        actor: node.keyspace.incarnation(),
         basis: Basis {
             versions,
             layout: routing.layout,

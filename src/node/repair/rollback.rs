@@ -33,7 +33,7 @@ fn take_new_actor(node: &Node) {
         Ok(actor) => {
             // The floors, in memory and in the log, cover the lost writes and would mark them as deleted.
             node.note_loss();
-            node.keyspace.renew(actor);
+            node.keyspace.begin_incarnation(actor);
             if let Some(disk) = &node.disk {
                 // Log this under the new actor, because recovery assumes that the last actor to log floors has lost
                 // nothing. If the log fails, the next start still finds the loss marker.

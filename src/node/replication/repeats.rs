@@ -3,8 +3,8 @@
 //! The write must not be applied twice. Its *receipt*, which tells replicas that it has run, is not enough to check:
 //! the first run can arrive without it, inside a later write of another worker or by repair.
 //!
-//! So this looks for a *trace*: any write of the key that could be the first run. That run was sent to the actor
-//! `repeat.seat`, and all its dots are later than `repeat.sent`. In doubt, the write is not repeated.
+//! So this looks for a *trace*: any write of the key that could be the first run. That run was sent to the
+//! incarnation `repeat.seat`, and all its dots are later than `repeat.sent`. In doubt, the write is not repeated.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -30,7 +30,11 @@ pub fn may_repeat(node: &Node, keys: &mut Locked<'_>, key: &[u8], repeat: Repeat
     let floor = keys.locks.floor_at(place.partition);
     let dropped = keys.locks.partition(place.partition).last_dropped;
     let actors = keyspace.actors.read();
-    let is_seat = |actor| actors.actor(actor) == Some(repeat.seat);
+    let is_seat = |actor| {
+        actors
+            .actor(actor)
+            .is_some_and(|it| it.shares_incarnation(repeat.seat))
+    };
     // Any other actor may have run it. This node can have done so only if it was that seat, or has since run a
     // write that a peer relayed.
     let has_relayed = node.replication.receipts.last_relayed.load(Relaxed) >= repeat.sent.0;

@@ -37,7 +37,6 @@ pub use self::undecided_expiry::{EarlierWriter, UndecidedExpiry};
 pub use self::upkeep::{DeferredUpkeep, Upkeep};
 use super::Node;
 use crate::engine::Keyspace;
-use crate::engine::transaction::own_actor;
 use crate::protocol::transaction::repeat::{Rerun, Restart};
 use crate::protocol::transaction::{Owner, TransactionId};
 use crate::types::{Hlc, WallMs};
@@ -182,7 +181,7 @@ pub fn age(node: &Node) -> Hlc {
 /// A new owner of locks, of this age.
 pub fn new_owner(node: &Node, since: Hlc) -> Owner {
     let id = TransactionId {
-        actor: own_actor(&node.keyspace),
+        actor: node.keyspace.incarnation(),
         number: node.transactions.numbers.fetch_add(1, Relaxed),
     };
     Owner { since, id }

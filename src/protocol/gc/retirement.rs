@@ -16,6 +16,7 @@ const PASSES: u8 = 3;
 /// One member's answer to a census.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Presence {
+    /// The actor under which the member writes.
     pub actor: Actor,
     /// The actors that have a connection to the member, or an intent in its ledgers. A dead actor's writes may still
     /// arrive from there.
@@ -103,7 +104,7 @@ pub enum Next {
 /// One attempt to retire actors.
 #[derive(Clone, Debug, Default)]
 pub struct Round {
-    /// The candidates for retirement. Each census removes the actors that are running or connected.
+    /// The candidates for retirement. Each census removes those whose incarnation is running or connected.
     dead: BTreeSet<Actor>,
     pairs: Vec<Pair>,
     /// The first census. The round is abandoned if a later one has other members, actors, layouts or restore counts.
@@ -138,7 +139,7 @@ impl Round {
             .values()
             .flat_map(|it| it.connected.iter().chain([&it.actor]))
         {
-            self.dead.remove(actor);
+            self.dead.retain(|it| !it.shares_incarnation(*actor));
         }
         if self.passes == PASSES {
             assert!(
@@ -178,7 +179,9 @@ mod tests {
             restored: 0,
         };
         let census = Census::from([(NodeId(1), presence(1)), (NodeId(2), presence(2))]);
-        let mut round = Round::new((1..=4).map(Actor).collect(), vec![PAIR]);
+        // A member has announced this successor, or has since gone on to another.
+        let actors = (1..=4).map(Actor).chain([Actor(2).successor(u64::MAX)]);
+        let mut round = Round::new(actors.collect(), vec![PAIR]);
         assert_eq!(round.counted(&census), Next::Pass);
         (round, census)
     }

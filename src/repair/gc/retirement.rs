@@ -26,7 +26,7 @@ use crate::repair::anti_entropy::others;
 use crate::repair::partition_sync::RepairDriver;
 use crate::replication::rpc;
 use crate::types::injected::{Bug, inject, is_injected};
-use crate::types::{ActorIndex, Hlc, NodeId};
+use crate::types::{ActorIndex, Hlc};
 use crate::version::Floor;
 
 /// The interval between checks whether a pass is over.
@@ -203,7 +203,7 @@ impl RepairDriver {
     }
 
     /// Whether the nodes and the layout are still those of `before`, and all nodes are reachable.
-    fn is_stable(&self, before: &RoutingTable) -> bool {
+    pub(super) fn is_stable(&self, before: &RoutingTable) -> bool {
         let (node, routing) = (&self.worker.node, self.worker.node.routing());
         let mut peers = routing
             .nodes
@@ -286,20 +286,24 @@ impl RepairDriver {
     /// The floors of the former writers of this node's partitions, and whether none is left for another round.
     async fn cover_writers(&self, routing: &RoutingTable, proof: &Proof) -> (Floors, bool) {
         let node = &self.worker.node;
-        let writer = |(member, presence): (&NodeId, &Presence)| {
-            let (actor, clock) = (presence.actor, presence.clock);
-            let index = node.keyspace.actors.lock().index(actor)?;
-            let writer = Writer {
-                actor,
-                index,
-                clock,
-            };
+        let mut members = Vec::new();
+        for (id, &Presence { actor, clock, .. }) in &proof.first {
             // The barriers of a census ask only the members.
-            let at = routing.index_of(*member)?;
-            routing.node(at)?.member.then_some((at, writer))
-        };
+            let is_member = |at: &NodeIndex| routing.node(*at).is_some_and(|it| it.member);
+            if let Some(at) = routing.index_of(*id).filter(is_member) {
+                for (index, actor) in node.keyspace.actors.lock().of_incarnation(actor) {
+                    members.push((
+                        at,
+                        Writer {
+                            actor,
+                            index,
+                            clock,
+                        },
+                    ));
+                }
+            }
+        }
         let raises_others = routing.covers_former_writers();
-        let members: Vec<_> = proof.first.iter().filter_map(writer).collect();
         let former = FormerWriters(&node.keyspace);
         let (mut floors, mut is_complete) = (Floors::new(), true);
         for id in node.keyspace.partition_ids() {

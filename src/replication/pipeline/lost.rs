@@ -14,7 +14,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::{PendingReplies, SavedSession, Settled, Span, Waits};
 use crate::engine::WriteBatch;
 use crate::engine::replication::routing_table::NodeIndex;
-use crate::engine::transaction::own_actor;
 use crate::membership::Capability;
 use crate::protocol::receipts::{NO_REPLY, Receipt, Repeat, RequestId};
 use crate::protocol::seat::Epoch;
@@ -68,7 +67,7 @@ impl DataPlane {
     #[cold]
     fn name_link(&mut self, to: NodeIndex) -> u64 {
         let receipts = &self.node.replication.receipts;
-        let origin = receipts.new_origin(own_actor(&self.node.keyspace));
+        let origin = receipts.new_origin(self.node.keyspace.incarnation());
         *self.links.get_mut(to).origin.insert(origin)
     }
 

@@ -179,6 +179,8 @@ rpcs! {
     Census "census": () => Presence, Batch;
     /// Reports that the sender has released a partition, with the actors whose floors a round may raise there.
     Released "released": (PartitionId, Vec<Actor>) => (), Batch, ReleaseTen;
+    /// Tells the receiver of an actor under which the sender is about to write.
+    Successor "successor": Actor => (), Batch, ReleaseTen;
     /// Gives the receiver its task in the activation of strong policies, and returns its progress.
     Activate "activate": Option<activation::Task> => activation::Report, Batch;
 

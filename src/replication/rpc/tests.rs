@@ -97,6 +97,7 @@ fn requests_have_the_bytes_of_earlier_releases() {
         &Released::call(&(PartitionId(4), vec![])),
         &[b"released", &[1, 4, 0]],
     );
+    check(&Successor::call(&Actor(3)), &[b"successor", &[1, 3]]);
     check(&Activate::call(&None), &[b"activate", &[1, 0]]);
     check(&Audience::call(&vec![]), &[b"audience", &[1, 0]]);
     check(&Writers::call(&keys), &[b"writers", b"\x01\x01\x02\x01k"]);

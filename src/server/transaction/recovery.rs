@@ -85,7 +85,7 @@ pub(in crate::server) async fn recover(worker: Rc<Worker>) {
                     partition = id.branch.partition.0,
                     "a transaction's decision is unreachable; unlocking its ordinary keys"
                 );
-                node.keyspace.opened_intents.fetch_add(1, Relaxed);
+                node.keyspace.stream_owners.fetch_add(1, Relaxed);
                 let is_sloppy = sloppy.contains(&id.branch);
                 transactions.locks.open(id.branch, is_sloppy, closings);
                 continue;

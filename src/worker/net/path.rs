@@ -76,7 +76,6 @@ pub struct Dialled {
 
 /// This node's side of a handshake.
 pub fn local_of(node: &Node) -> Local {
-    let actor = node.keyspace.actors.lock().actor(node.keyspace.actor());
     let (config, routing, founded) = (node.config.load(), node.routing(), node.founded());
     let membership = Membership {
         key: [founded.context_key, founded.name_key],
@@ -85,7 +84,7 @@ pub fn local_of(node: &Node) -> Local {
     let refused = |it: &NodeInfo| Some((it.id, it.refused_actor()?));
     Local {
         node: node.id,
-        actor: actor.expect("this life's actor was interned when the keyspace was made"),
+        actor: node.keyspace.incarnation(),
         cluster: Some(node.cluster),
         hlc: node.keyspace.clock.last(),
         versions: VersionRange::offered(&config, node.keyspace.policies.load().has_strong()),

@@ -234,7 +234,7 @@ mod tests {
             Step::Wait { ms } => fixture.now.0 += ms,
             Step::Restart => {
                 let actor = fixture.keyspace.actors.intern(Actor(now.0));
-                fixture.keyspace.renew(actor);
+                fixture.keyspace.begin_incarnation(actor);
             }
         }
         false

@@ -3,7 +3,8 @@
 //! Only a node that holds all its writes can raise its own entry. After a move, after serving as a fallback, or after
 //! an eviction, it cannot, so the tombstones of its writes would stay for as long as it runs. A round of retirement
 //! brings every owner those writes, like those of a dead actor. The owner then raises the entry itself. A node that
-//! owns the partition again thereby passes its dropped writes, and from then on raises its entry as before.
+//! owns the partition again thereby passes its dropped writes, and from then on raises its entry as before. An actor
+//! that has a successor (`repair/gc/renewal.rs`) is a former writer of every partition.
 //!
 //! Invariant: a round raises only an entry that exists. A partition that has lost all its copies has none, so it still
 //! accepts the actor's writes from a backup. A fallback has none either, until it reports its release to the owners.
@@ -46,7 +47,7 @@ impl Releases {
     }
 }
 
-/// A member at the first census of a round.
+/// An actor of a member, with that member's time at the first census of a round.
 #[derive(Clone, Copy, Debug)]
 pub struct Writer {
     pub actor: Actor,
@@ -79,11 +80,28 @@ impl FormerWriters<'_> {
         floors.releases.received.fetch_add(1, Relaxed);
     }
 
+    /// Whether this node has dropped own writes of a partition, and has no entry there that a round could raise.
+    pub fn lacks_own_entry(self, id: PartitionId) -> bool {
+        let (me, partition) = (self.0.actor(), self.0.lock_unless_busy(id));
+        partition.is_ok_and(|it| !it.has_own_writes(me) && it.floor.get(me).is_none())
+    }
+
+    /// Gives the actor `me` an entry in partitions where another owner has one, unless a floor was lost since `lost`.
+    pub fn add_own_entries(
+        self,
+        ids: impl Iterator<Item = PartitionId>,
+        me: ActorIndex,
+        lost: u64,
+    ) {
+        let entries = ids.map(|id| (id, entries_for(std::iter::once(me))));
+        self.0.raise_floors(&entries.collect(), lost);
+    }
+
     /// Adds the entries that a successful round has proved for a partition to `floors`. Returns false if a prepared
     /// transaction holds one back, so that another round is needed.
     ///
-    /// `writers` are this node, and the members that do not own the partition. `intents` are from before the round's
-    /// last pass, which has brought the writes of all intents that had ended by then.
+    /// `writers` are the actors of this node, and of the members that do not own the partition. `intents` are from
+    /// before the round's last pass, which has brought the writes of all intents that had ended by then.
     pub fn cover(
         self,
         id: PartitionId,
@@ -99,7 +117,7 @@ impl FormerWriters<'_> {
         let mut is_complete = true;
         for writer in writers.filter(is_former) {
             // Only this node's reservations say where the dots of an intent begin.
-            let is_held = if writer.index == me {
+            let is_held = if writer.actor.shares_incarnation(self.0.incarnation()) {
                 let limit = partition.reservations.floor_limit();
                 limit.is_some_and(|at| at < writer.clock)
             } else {

@@ -7,7 +7,7 @@
 //! survives a crash, the recovered floors are valid for the recovered keys. This does not depend on any clock.
 //!
 //! A *floor* gives, for each actor, the time up to which this node has seen all of its writes. An *incarnation* is one
-//! run of the node's process. Each has its own actor.
+//! run of the node's process. Each has its own actors.
 //!
 //! An entry has the version 1, the index of the node's actor (4 bytes), and groups. A group has a count (2) of
 //! partitions (2 each), and a count (4) of actor indexes (4) with their times (8). No groups mean that data was lost.

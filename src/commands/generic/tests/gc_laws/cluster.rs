@@ -171,7 +171,7 @@ impl Cluster {
         let ended = keyspace.actors.lock().actor(keyspace.actor());
         self.former.push((at, ended.expect("its own actor")));
         let actor = node.engine().intern_actor(Actor(self.former.len() as u64));
-        keyspace.renew(actor.expect("there is no log"));
+        keyspace.begin_incarnation(actor.expect("there is no log"));
         *keyspace.floors.horizon.lock() = Horizon::default();
         keyspace.floors.retirement.retired.store(None);
         keyspace.floors.all_there.store(false, Relaxed);

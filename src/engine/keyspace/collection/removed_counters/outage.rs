@@ -25,7 +25,7 @@ pub struct Outage {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The members' actors since the outage began. A version of any other comes from a backup, and is not stranded.
+    /// The members' incarnations since the outage began. A version of any other is from a backup, and is not stranded.
     writers: Vec<Actor>,
     /// Periods in which barriers have shown that there was no split. A later split or start casts no doubt on them.
     unsplit: Vec<(Hlc, Hlc)>,
@@ -64,7 +64,7 @@ impl State {
 }
 
 impl Outage {
-    /// Records the present actors of the members.
+    /// Records the present incarnations of the members.
     pub fn observe(&self, members: impl Iterator<Item = Actor>, awaits_stranded: bool) {
         let mut state = self.state.lock();
         if !awaits_stranded && state.last.is_none() {
@@ -139,8 +139,11 @@ impl Outage {
     /// The actors whose writes can be stranded.
     pub(super) fn writers(&self, actors: &ActorTable) -> Vec<ActorIndex> {
         let state = self.state.lock();
-        let indexes = state.writers.iter().filter_map(|it| actors.index(*it));
-        indexes.collect()
+        let all = state
+            .writers
+            .iter()
+            .flat_map(|it| actors.of_incarnation(*it));
+        all.map(|(index, _)| index).collect()
     }
 
     /// Whether a seat had seen every acknowledged write at this time. A split may have begun before it was noticed.

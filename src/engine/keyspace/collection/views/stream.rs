@@ -42,11 +42,11 @@ impl Locked<'_> {
     /// The owner ID of this process's runs. It is greater than the IDs that are reserved for runs without an owner.
     ///
     /// An undecided intent whose keys were unlocked may still append to a run. So the ID changes at each such unlock,
-    /// and the process stops continuing its earlier runs.
+    /// and the process stops continuing its earlier runs. It changes with the actor too.
     pub fn stream_owner(&mut self) -> u64 {
-        let opened = self.keyspace.opened_intents.load(Relaxed);
+        let changes = self.keyspace.stream_owners.load(Relaxed);
         let actor = self.actor_id(self.keyspace.actor());
-        (actor.wrapping_add(opened) & OWNER_MASK).max(Writer::UNOWNED.owner + 1)
+        (actor.wrapping_add(changes) & OWNER_MASK).max(Writer::UNOWNED.owner + 1)
     }
 
     /// Whether this replica certainly has the last entry that this process appended to a run. Continuing from an
