@@ -150,7 +150,7 @@ mod tests {
         let former = FormerWriters(&fixture.keyspace);
         let [known, reported, prepared, lost] = [0, 1, 2, 3].map(PartitionId);
         let writer = Writer {
-            actor: Actor(7),
+            actor: Actor(fixture.keyspace.incarnation().0 + 1),
             index: ActorIndex(1),
             clock: Hlc(90),
         };
