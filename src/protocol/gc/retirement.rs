@@ -135,10 +135,12 @@ impl Round {
         {
             return Next::Abandon;
         }
-        for actor in census
+        // Each member names all the others, and each name costs a pass over the candidates.
+        let running: BTreeSet<&Actor> = census
             .values()
             .flat_map(|it| it.connected.iter().chain([&it.actor]))
-        {
+            .cold_collect();
+        for actor in running {
             self.dead.retain(|it| !it.shares_incarnation(*actor));
         }
         if self.passes == PASSES {

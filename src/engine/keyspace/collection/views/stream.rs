@@ -41,8 +41,8 @@ impl Locked<'_> {
 
     /// The owner ID of this process's runs. It is greater than the IDs that are reserved for runs without an owner.
     ///
-    /// An undecided intent whose keys were unlocked may still append to a run. So the ID changes at each such unlock,
-    /// and the process stops continuing its earlier runs. It changes with the actor too.
+    /// An undecided intent whose keys were unlocked may still append to a run. So each such unlock, like each new
+    /// actor, has its own ID, under which the process continues no earlier run.
     pub fn stream_owner(&mut self) -> u64 {
         let changes = self.keyspace.stream_owners.load(Relaxed);
         let actor = self.actor_id(self.keyspace.actor());
